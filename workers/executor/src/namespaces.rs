@@ -64,7 +64,7 @@ impl Namespaces {
     async fn release_unused(&self) {
         let mut released = self.released.lock().await;
         if let Some(loading) = self.act.loading() {
-            self.wakes.release_unused(loading).await;
+            self.wakes.release_and_confirm(loading).await;
         }
         *released = Instant::now();
     }

@@ -9,7 +9,7 @@ use trimtab_target_api::{Inventory, Item, Reads, TargetError};
 use uuid::Uuid;
 
 use crate::evaluate::ScanPolicy;
-use crate::evaluate::loads::{Loads, release};
+use crate::evaluate::loads::{Loads, release, release_and_confirm};
 
 /// Records the topic and the cause of each ledger in `table` that a topic lists. An unreadable namespace becomes a
 /// problem in the table, and leaves its ledgers as they were.
@@ -67,6 +67,7 @@ pub async fn record_ledger_causes_with(
         }
         release(inventory, &wakes).await;
     }
+    release_and_confirm(inventory, &wakes).await;
     if let Some(example) = example {
         table.add_warning(format!("topics that were not evaluated: {doubtful_topics}, such as {example}"));
     }

@@ -35,7 +35,7 @@ pub use self::spool::Spool;
 use self::storage::StorageCounter;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Planned;
-use crate::evaluate::loads::{Loads, release};
+use crate::evaluate::loads::{Loads, release, release_and_confirm};
 use crate::evaluate::{Evaluator, History, ScanPolicy, Summary};
 
 /// The inputs of one plan.
@@ -140,6 +140,7 @@ impl Planning<'_> {
             items.sort_by(|a: &PlanItem, b| a.subject.cmp(&b.subject));
             items.into_iter().for_each(&mut *each);
         }
+        release_and_confirm(self.inventory, &wakes).await;
         planned.report.operations = self.inventory.operations();
         coverage.record_filters(&self.inventory.matched_filters(self.scope));
         notes.warnings.extend(coverage.warnings(&policy.effective, &planned.report));

@@ -102,7 +102,11 @@ impl Scanner {
                 }
             }
         }
-        if progress.finished() { self.end_scan(shard_request.scan.id, out).await } else { Ok(()) }
+        if !progress.finished() {
+            return Ok(());
+        }
+        loads::release_and_confirm(parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.watch))).await;
+        self.end_scan(shard_request.scan.id, out).await
     }
 
     /// Checks that the shard belongs to the running scan and is still unread, and prepares to read it.

@@ -8,11 +8,12 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 use trimtab_bus::{MemoryStore, wall_clock_ms};
 use trimtab_events::internal::load::WakeFacts;
 use trimtab_policy::internal::load::{exposes_all_topics, is_held, may_load, needs_topics};
@@ -30,6 +31,9 @@ use crate::activity::{Activity, ScanHistory};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minutes between the attempts to release a namespace. After the last one, it counts as used by clients.
 const RETRY_MINUTES: [i64; 4] = [1, 4, 15, 60];
+/// The time that a reconnecting reader gets before an unconfirmed release is checked.
+const CONFIRM_AFTER_MS: i64 = 2_000;
+const MAX_CONFIRMATIONS: usize = 15;
 
 /// The answer to a request to use a namespace.
 #[derive(Clone)]
@@ -145,7 +149,7 @@ impl Wakes {
         let Some(address) = loading.address() else { return };
         let all = async {
             for (name, entry) in self.record.prune().await? {
-                if entry.is_due(&address) {
+                if entry.is_due(&address, wall_clock_ms()) {
                     self.release(loading, &name, &address).await?;
                 }
             }
@@ -156,10 +160,29 @@ impl Wakes {
         }
     }
 
+    /// As [`Wakes::release_unused`], and waits until the releases are confirmed. Call it at the end of a scan or command.
+    pub async fn release_and_confirm(&self, loading: &dyn Loading) {
+        let Some(address) = loading.address() else { return };
+        // Releases that other processes begin meanwhile must not prolong the wait.
+        let mut awaited: Option<BTreeSet<String>> = None;
+        for _ in 0..MAX_CONFIRMATIONS {
+            self.release_unused(loading).await;
+            let (mut pending, now_ms) = (self.record.prune().await.unwrap_or_default(), wall_clock_ms());
+            pending.retain(|_, entry| entry.retry_ms > 0 && entry.is_due(&address, now_ms + CONFIRM_AFTER_MS));
+            let awaited = awaited.get_or_insert_with(|| pending.keys().cloned().collect());
+            let Some(due_ms) = awaited.iter().filter_map(|name| Some(pending.get(name)?.retry_ms)).max() else {
+                return;
+            };
+            tokio::time::sleep(Duration::from_millis((due_ms - now_ms).max(0).unsigned_abs())).await;
+        }
+        warn!("cannot confirm the release of every namespace that was woken; the next scan retries");
+    }
+
     async fn release(&self, loading: &dyn Loading, name: &str, address: &str) -> Result<(), Failure> {
         let claim = Claim::new(&self.record, name);
-        let begin =
-            self.record.update(name, |entry| entry.is_due(address).then(|| entry.releaser = Some(claim.holder())));
+        let begin = self.record.update(name, |entry| {
+            entry.is_due(address, wall_clock_ms()).then(|| entry.releaser = Some(claim.holder()))
+        });
         if begin.await?.is_none() {
             return Ok(());
         }
@@ -180,6 +203,7 @@ impl Wakes {
                 namespace = name,
                 cause, "cannot release a namespace, so a failover can load its topics; scan again in a few minutes"
             ),
+            Release::InUse => info!(namespace = name, "did not release a namespace, because it is in use"),
             result => debug!(namespace = name, ?result, "tried to release a namespace"),
         }
         let end = self.record.update(name, |entry| {
@@ -187,6 +211,7 @@ impl Wakes {
             let last = RETRY_MINUTES.last().filter(|_| result != Release::InUse);
             match RETRY_MINUTES.get(entry.attempts).or(last).filter(|_| result != Release::Done) {
                 _ if !entry.users.is_empty() => {}
+                _ if result == Release::Unconfirmed => entry.retry_ms = wall_clock_ms() + CONFIRM_AFTER_MS,
                 Some(minutes) => {
                     (entry.attempts, entry.retry_ms) = (entry.attempts + 1, wall_clock_ms() + minutes * 60_000)
                 }

@@ -15,6 +15,8 @@ use crate::{Inventory, Item, ReadsOf, Result};
 pub enum Release {
     /// No bundle has an owner.
     Done,
+    /// Every bundle was unloaded, but so slowly that a broker's reader may still give one an owner.
+    Unconfirmed,
     /// A topic is loaded, so a client may be connected.
     InUse,
     /// A broker would open the namespace again, for this cause.

@@ -1,10 +1,14 @@
 //! Which namespaces a command wakes, and that it releases them.
 
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 use trimtab_tests::interruptions::{finish, interrupt};
-use trimtab_tests::mock_broker::MockBroker;
+use trimtab_tests::mock_broker::{MockBroker, url_ends_with};
 use trimtab_tests::proxy::Proxy;
 use trimtab_tests::trimtab;
+use wiremock::{Request, ResponseTemplate};
 
 use super::fixture::{edit_topic, start, subject, topic};
 use crate::protections::cli::{ANY_SHARE, actions, verdict};
@@ -35,8 +39,28 @@ fn commands_release_only_what_they_woke_and_no_client_uses() {
             let (start, end) = path.rsplit('/').nth(1).and_then(|bundle| bundle.split_once('_')).unwrap();
             assert!(has_client && !(start..end).contains(&&*used), "{path}");
         }
-        assert!(!broker.state().awake.is_empty());
-        assert!(has_client || broker.paths("/split").is_empty());
+        assert!(has_client || (!broker.state().awake.is_empty() && broker.paths("/split").is_empty()));
+    }
+}
+
+#[test]
+fn namespace_is_released_again_if_a_reader_reconnects_late_after_a_slow_unload() {
+    for command in [&["plan"][..], &["run"]] {
+        let (broker, cli) = start(1);
+        // The bundle keeps its owner, which the broker shows only after a second.
+        let unloaded = Arc::new(OnceLock::new());
+        let at = Arc::clone(&unloaded);
+        broker.intercept(url_ends_with("/unload"), 1, move |_: &Request| {
+            at.get_or_init(Instant::now);
+            ResponseTemplate::new(204).set_delay(Duration::from_millis(100))
+        });
+        let is_reconnecting = move |request: &Request| {
+            request.url.path().contains("/non-persistent/")
+                && unloaded.get().is_some_and(|at| at.elapsed().as_secs() < 1)
+        };
+        broker.intercept(is_reconnecting, u64::MAX, ResponseTemplate::new(204));
+        cli.succeed(command);
+        assert!(broker.state().awake.is_empty(), "{command:?}");
     }
 }
 

@@ -45,7 +45,7 @@ impl Cli {
         ended
             .err
             .lines()
-            .filter(|line| !line.contains(r#""level":"INFO""#))
+            .filter(|line| !line.contains(r#""level":"INFO""#) || line.contains("did not release"))
             .for_each(|line| eprintln!("trimtab: {line}"));
         ended
     }

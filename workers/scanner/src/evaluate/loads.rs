@@ -61,6 +61,13 @@ pub(crate) async fn release(inventory: &dyn Inventory, wakes: &Wakes) {
     }
 }
 
+/// As [`release`], at the end of a scan.
+pub(crate) async fn release_and_confirm(inventory: &dyn Inventory, wakes: &Wakes) {
+    if let Some(loading) = inventory.loading() {
+        Box::pin(wakes.release_and_confirm(loading)).await;
+    }
+}
+
 impl<'a> Loads<'a> {
     pub(crate) async fn begin(
         inventory: &'a dyn Inventory,

@@ -116,7 +116,7 @@ impl PlanSession {
             None => planning.await,
         };
         if let Some(loading) = planner.inventory.loading().filter(|_| self.stop.is_cancelled()) {
-            Wakes::of(&process.activity()).release_unused(loading).await;
+            Wakes::of(&process.activity()).release_and_confirm(loading).await;
         }
         let (planned, notes, backlogs) = planned??;
         let accounting = notes.accounting.clone().unwrap_or_default();

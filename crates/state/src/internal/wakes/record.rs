@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use trimtab_bus::{BusError, Expect, Store, wall_clock_ms};
+use trimtab_bus::{BusError, Expect, Store};
 use trimtab_runtime::worker::Failure;
 
 use super::claim::Holder;
@@ -28,8 +28,8 @@ impl Entry {
         self.users.is_empty() && self.releaser.is_none()
     }
 
-    pub(super) fn is_due(&self, address: &str) -> bool {
-        self.is_unused() && self.addresses.contains(address) && self.retry_ms <= wall_clock_ms()
+    pub(super) fn is_due(&self, address: &str, at_ms: i64) -> bool {
+        self.is_unused() && self.addresses.contains(address) && self.retry_ms <= at_ms
     }
 
     fn drop_dead_holders(&mut self) {

@@ -101,7 +101,7 @@ async fn new_user_cancels_a_release_and_waits_for_its_end() {
         assert_eq!(target.releases.load(Ordering::Relaxed), 1);
     };
     tokio::join!(wakes.release_unused(&target), enter);
-    assert!(wakes.record.entry(NAME).await.unwrap().is_due(ADDRESS));
+    assert!(wakes.record.entry(NAME).await.unwrap().is_due(ADDRESS, wall_clock_ms()));
 }
 
 #[tokio::test]

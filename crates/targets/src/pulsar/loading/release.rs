@@ -34,7 +34,7 @@ pub(super) const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A reader first reconnects after 100 ms, less up to 10 %. An unload closes it only at its end.
 const READER_RECONNECTS_IN: Duration = Duration::from_millis(90);
-/// One pass splits, one unloads, and the others repeat an unload that the reader has undone.
+/// One pass splits, one unloads, and the others wait for changing owners.
 const MAX_PASSES: usize = 20;
 
 /// The result of one pass over a namespace's bundles.
@@ -61,10 +61,12 @@ impl Reader<'_> {
             };
             match pass? {
                 Pass::Ended(release) => return Ok(release),
-                Pass::RepeatAfter(pause) => tokio::time::sleep(pause.min(READER_TIMEOUT)).await,
+                Pass::RepeatAfter(pause) => tokio::time::sleep(pause).await,
             }
         }
-        Ok(Release::Blocked("the bundle of __change_events could not be split, or keeps getting an owner".to_owned()))
+        Ok(Release::Blocked(
+            "the bundle of __change_events could not be split, or bundles keep getting owners".to_owned(),
+        ))
     }
 
     async fn release_in(self, layout: &impl NamespaceLayout, name: &str, wanted: &CancellationToken) -> Result<Pass> {
@@ -104,10 +106,10 @@ impl Reader<'_> {
         if let Some(obstacle) = namespace.obstacle(&last, &topics).await? {
             return Ok(Pass::Ended(obstacle));
         }
-        // The owner keeps its reader if it has got another bundle meanwhile.
+        // The owner keeps its reader if it has got another bundle meanwhile. The next pass sees if a client uses it.
         let is_shared = || layout.owned_bundles(name).map_ok(|all| all.iter().any(|bundle| *bundle != last));
         if is_shared().await? {
-            return Ok(Pass::Ended(Release::InUse));
+            return Ok(Pass::RepeatAfter(READER_CLOSES_IN));
         }
         // The process that woke the namespace may have failed to split it.
         if namespace.isolate(change_events, &topics).await? {
@@ -120,7 +122,7 @@ impl Reader<'_> {
                 )));
             }
             if namespace.obstacle(&last, &topics).await?.is_some() || is_shared().await? {
-                return Ok(Pass::Ended(Release::InUse));
+                return Ok(Pass::RepeatAfter(READER_CLOSES_IN));
             }
         }
         namespace.unload_last(&last).await
@@ -135,9 +137,7 @@ impl Namespace<'_> {
     async fn unload_last(&self, last: &str) -> Result<Pass> {
         let started = Instant::now();
         self.admin.unload_bundle(self.name, last, None).await?;
-        let took = started.elapsed();
-        // A lookup is about as slow as the unload was.
-        Ok(if took < READER_RECONNECTS_IN { Pass::Ended(Release::Done) } else { Pass::RepeatAfter(took * 3) })
+        Ok(Pass::Ended(if started.elapsed() < READER_RECONNECTS_IN { Release::Done } else { Release::Unconfirmed }))
     }
 
     /// Why an owned bundle must not be unloaded now.
