@@ -201,7 +201,7 @@ impl Wakes {
         match &result {
             Release::Blocked(cause) => warn!(
                 namespace = name,
-                cause, "cannot release a namespace, so a failover can load its topics; scan again in a few minutes"
+                cause, "cannot release a namespace yet; in a few minutes, run a scan that asks brokers"
             ),
             Release::InUse => info!(namespace = name, "did not release a namespace, because it is in use"),
             result => debug!(namespace = name, ?result, "tried to release a namespace"),

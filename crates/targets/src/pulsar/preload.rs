@@ -76,8 +76,7 @@ impl PulsarAct {
                 let topic = format!("{} (it may have topic policies that delete it on loading)", topic.subject());
                 return Ok(Prepared::Refused(preload_refusal(namespace, &topic)));
             }
-            let system_topics =
-                [change_events.clone(), self.source.transaction_topics(namespace, broker).await?].concat();
+            let snapshots = self.source.transaction_topics(namespace, broker).await?;
             let before: Vec<_> = at_risk.iter().filter_map(|name| states.get(&name.subject())).collect();
             if !before.is_empty() {
                 record.record(json!({ "may_be_preloaded": before })).await?;
@@ -88,7 +87,7 @@ impl PulsarAct {
             let permit = permit.filter(|_| is_replicated || !before.is_empty());
             let checked = permit.map_or(Checked::No, |permit| Checked::By(permit, Purpose::Preload(&before)));
             let (mut assigned, mut may_preload) = (Ok(()), false);
-            for topic in &system_topics {
+            for topic in change_events.iter().chain(&snapshots) {
                 assigned = self.admin.assign_bundle_checked(topic, checked).await;
                 // A request that timed out may have started the preloading too.
                 may_preload |= !matches!(&assigned, Err(e) if e.class() == Class::Refused);
@@ -100,8 +99,9 @@ impl PulsarAct {
                 side_effects.extend(self.unload_neighbours(at_risk, &states, record).await?);
             }
             assigned?;
-            self.reader().isolate_if_woken(&system_topics).await;
-            Ok(Prepared::Ready { change_events })
+            self.reader().isolate_if_woken(&change_events).await;
+            let refusal = self.reader().isolate_snapshots(&snapshots).await?;
+            Ok(refusal.map_or(Prepared::Ready { change_events }, Prepared::Refused))
         };
         self.prepared.get(namespace, prepare).await
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use trimtab_tests::interruptions::{finish, interrupt};
-use trimtab_tests::mock_broker::{MockBroker, url_ends_with};
+use trimtab_tests::mock_broker::{MockBroker, ok, url_ends_with};
 use trimtab_tests::proxy::Proxy;
 use trimtab_tests::trimtab;
 use wiremock::{Request, ResponseTemplate};
@@ -127,6 +127,32 @@ fn namespace_stays_asleep_if_it_is_replicated_held_or_cannot_be_released() {
         assert_eq!((verdict(&plan, &subject(0)), actions(&plan).len()), (expected, 0), "{case}");
         cli.succeed(&["run", "--apply"]);
         assert_eq!(broker.paths("/persistent/shop/orders/"), [""; 0], "{case}");
+    }
+}
+
+#[test]
+fn action_in_an_awake_namespace_needs_the_snapshot_topic_isolated_or_in_use() {
+    for (case, splits, is_trimmed) in [("superuser", 1, true), ("forbidden", 1, false), ("in use", 0, true)] {
+        let (broker, cli) = start(2);
+        broker.answer("/runtime", 200, json!({ "clusterName": "mock", "transactionCoordinatorEnabled": "true" }));
+        broker.state().awake.insert("shop/orders".into());
+        match case {
+            "forbidden" => broker.fail("/split", 403, u64::MAX),
+            "in use" => {
+                let stats = ok(json!({ "publishers": [{}], "subscriptions": {} }));
+                broker.intercept(|request: &Request| request.url.path().ends_with("_snapshot/stats"), u64::MAX, stats);
+            }
+            _ => {}
+        }
+        cli.protect(&topic(1));
+        cli.plan(&[]);
+        assert!(broker.paths("/split").is_empty());
+        let applied = cli.apply(&[]);
+        assert_eq!((broker.paths("/split").len(), !broker.paths("/trim").is_empty()), (splits, is_trimmed), "{case}");
+        assert!(
+            is_trimmed || (applied.out.contains("superuser") && broker.paths("t0/stats").is_empty()),
+            "{applied:?}"
+        );
     }
 }
 

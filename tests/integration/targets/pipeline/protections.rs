@@ -116,6 +116,11 @@ pub(crate) fn seed_recent_topics(rig: &PulsarRig, client: &mut JavaClient) {
     }
 }
 
+fn bundle_of(rig: &PulsarRig, partition: &str) -> String {
+    let url = format!("{}/lookup/v2/topic/persistent/acme/{partition}/bundle", rig.web());
+    trimtab_tests::http::request("GET", &url, None, None).unwrap().ok().unwrap().body
+}
+
 fn managed_ledger(partition: &str) -> String {
     format!("acme/{}", partition.replace('/', "/persistent/"))
 }
@@ -173,6 +178,8 @@ fn check_apply(rig: &PulsarRig, client: &mut JavaClient) {
     assert!(listed.is_superset(&early), "{listed:?}");
 
     let late = protect(&PROTECTED_AFTER_PLAN);
+    // An operator's request wakes one namespace, so trimtab does not release it.
+    rig.rest("GET", "persistent/acme/trim/__change_events/stats", None).unwrap();
     let applied = trimtab(&["apply", &plan_file]).exits(4);
     let outcomes: Vec<Value> = applied.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(select(&outcomes, |outcome| outcome["status"] == "done"), due, "{applied:?}");
@@ -181,6 +188,15 @@ fn check_apply(rig: &PulsarRig, client: &mut JavaClient) {
     for (name, ledger) in oldest {
         let what = format!("ledger {ledger} of {name} is deleted");
         eventually!(what, super::ledger_stat(client, ledger), |stat| stat == "none");
+    }
+    // A broker's client of the snapshot topic would preload its bundle after a failover.
+    if rig.rest("GET", "brokers/configuration/runtime", None).unwrap().json().unwrap()["transactionCoordinatorEnabled"]
+        == "true"
+    {
+        for (_, name) in &kept {
+            let snapshot = format!("{}/__transaction_buffer_snapshot", name.split_once('/').unwrap().0);
+            assert_ne!(bundle_of(rig, name), bundle_of(rig, &snapshot), "{name}");
+        }
     }
     for (versions, name) in kept {
         assert_eq!(node_versions(client, &name), versions, "{name}");

@@ -1,6 +1,6 @@
-//! Gives the system topics of a namespace that trimtab has woken bundles of their own.
+//! Gives a system topic a bundle of its own if trimtab makes the brokers open it.
 //!
-//! If their owner fails before the release, the brokers' readers reconnect and preload these bundles.
+//! When that bundle moves or its owner fails, the brokers' clients reconnect and preload it.
 
 use tokio_util::sync::CancellationToken;
 
@@ -8,13 +8,12 @@ use super::release::Namespace;
 use super::{Metadata, Reader};
 use crate::pulsar::names::{SYSTEM, TopicName};
 use crate::pulsar::system_bundles::NamespaceLayout;
-use trimtab_target_api::Result;
+use trimtab_target_api::{Class, Result};
 
 impl Reader<'_> {
-    /// Call it after assigning the bundles of these system topics. The release repeats a failed split of
-    /// `__change_events`.
-    pub(in crate::pulsar) async fn isolate_if_woken(self, system_topics: &[TopicName]) {
-        for topic in system_topics {
+    /// Call it after assigning the bundles of `change_events`. The release repeats a failed split.
+    pub(in crate::pulsar) async fn isolate_if_woken(self, change_events: &[TopicName]) {
+        for topic in change_events {
             if !self.caches.woken.lock().await.contains(&topic.namespace) {
                 return;
             }
@@ -29,12 +28,33 @@ impl Reader<'_> {
         }
     }
 
+    /// Call it after assigning the bundles of the transaction snapshot topics, which loading any topic opens. Returns why
+    /// no topic may be loaded.
+    pub(in crate::pulsar) async fn isolate_snapshots(self, snapshots: &[TopicName]) -> Result<Option<String>> {
+        for topic in snapshots {
+            let isolate = async {
+                match self.isolate(topic).await {
+                    // Another executor may have split the bundle at the same time.
+                    Err(error) if error.class() != Class::Refused => self.isolate(topic).await,
+                    result => result,
+                }
+            };
+            match self.caches.isolated.get(&topic.subject(), isolate).await {
+                Err(error) if error.class() != Class::Transient => {
+                    return Ok(Some(format!(
+                        "a failover could load the topics that share a bundle with {}, and the bundle cannot be split \
+                         ({error}); apply once as a superuser, or retry while clients use the namespace",
+                        topic.subject()
+                    )));
+                }
+                result => result?,
+            }
+        }
+        Ok(None)
+    }
+
     async fn isolate(self, topic: &TopicName) -> Result<()> {
-        let broker = self.broker().await?;
-        let has_segments =
-            broker.is_some_and(|all| all.get("transactionBufferSegmentedSnapshotEnabled") == Some("true"));
         match self.metadata {
-            _ if !has_segments && SYSTEM[2..].contains(&topic.base()) => Ok(()),
             Metadata::Store(store) => {
                 // A follower may not show the new owner yet.
                 store.stores().sync_all().await?;
@@ -54,15 +74,29 @@ impl Reader<'_> {
     async fn isolate_in(self, layout: &impl NamespaceLayout, topic: &TopicName) -> Result<bool> {
         let (name, wanted) = (&topic.namespace, &CancellationToken::new());
         let Some(admin) = self.admin else { return Ok(false) };
+        if !self.is_used(layout, topic).await? || layout.uses_extensible_load_manager().await? {
+            return Ok(false);
+        }
         let boundaries = layout.boundaries(name).await?;
         let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, wanted };
-        match namespace.bundle_of(topic) {
-            // Only an owner can split a bundle.
-            Some(bundle) if layout.is_owned(name, &bundle).await? => {
-                namespace.isolate(topic, &layout.topics(name).await?).await
-            }
-            _ => Ok(false),
+        // Without an owner, `__change_events` has no reader.
+        if let Some(bundle) = namespace.bundle_of(topic).filter(|_| topic.base() == SYSTEM[0])
+            && !layout.is_owned(name, &bundle).await?
+        {
+            return Ok(false);
         }
+        namespace.isolate(topic, &layout.topics(name).await?).await
+    }
+
+    /// False for the topics of segmented snapshots if those are off.
+    async fn is_used(self, layout: &impl NamespaceLayout, topic: &TopicName) -> Result<bool> {
+        if !SYSTEM[2..].contains(&topic.base()) {
+            return Ok(true);
+        }
+        Ok(match self.broker().await? {
+            Some(broker) => broker.get("transactionBufferSegmentedSnapshotEnabled") == Some("true"),
+            None => layout.topics(&topic.namespace).await?.contains(topic),
+        })
     }
 }
 
@@ -71,15 +105,20 @@ impl Namespace<'_> {
     pub(super) async fn isolate(&self, topic: &TopicName, topics: &[TopicName]) -> Result<bool> {
         let Some(bundle) = self.bundle_of(topic) else { return Ok(false) };
         let is_neighbour = |other: &TopicName| other != topic && self.bundle_of(other).as_ref() == Some(&bundle);
-        // A snapshot topic gets its reader only when an action loads a topic.
-        if !topics.iter().any(is_neighbour)
-            || (topic.base() == SYSTEM[0] && self.connected_clients(topic).await?.1 == 0)
-        {
+        if !topics.iter().any(is_neighbour) {
+            return Ok(false);
+        }
+        let is_needed = match topic.base() == SYSTEM[0] {
+            true => self.connected_clients(topic).await?.1 > 0,
+            // A loaded topic keeps a writer connected, so an action adds no risk.
+            false => self.clients(topic).await?.is_none_or(|(writers, _)| writers == 0),
+        };
+        if !is_needed {
             return Ok(false);
         }
         let started = tokio::time::Instant::now();
         self.admin.isolate_topic(topic, &bundle).await?;
-        tracing::info!(topic = topic.subject(), bundle, "split a bundle to give a system topic its own");
+        tracing::info!(topic = topic.subject(), bundle, "split a bundle, so that this system topic is alone in one");
         // The other brokers take about as long to learn the new boundaries.
         tokio::time::sleep(started.elapsed().min(super::release::READER_TIMEOUT)).await;
         Ok(true)

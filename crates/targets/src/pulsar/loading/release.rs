@@ -192,7 +192,7 @@ impl Namespace<'_> {
     }
 
     /// The producers and consumers of a system topic. `None` if it does not exist.
-    async fn clients(&self, topic: &TopicName) -> Result<Option<(usize, usize)>> {
+    pub(super) async fn clients(&self, topic: &TopicName) -> Result<Option<(usize, usize)>> {
         match self.admin.topic_stats(topic, Checked::No).await {
             Err(e) if e.class() == Class::Gone => Ok(None),
             stats => stats.map(|stats| Some((stats.producers, stats.consumers))),

@@ -9,10 +9,10 @@ pub(crate) fn print_unsecured(holds: &UnsecuredHolds) {
         return;
     }
     println!("\n{}:", UnsecuredHolds::TITLE);
+    println!("  To limit a namespace's change to one topic later, first save `trimtab plan --explain TOPIC`.");
     for namespace in holds.namespaces() {
         println!("  {}\n    {}", printable(&namespace.heading()), printable(&namespace.example()));
         namespace.advice.script().iter().for_each(|line| println!("    {}", printable(line)));
     }
     holds.remainder().iter().for_each(|line| println!("  {}", printable(line)));
-    println!("  First save `trimtab plan --explain TOPIC`: its optional commands limit the change to that topic.");
 }
