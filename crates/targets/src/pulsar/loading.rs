@@ -282,7 +282,7 @@ impl<'a> Reader<'a> {
                 let system = SystemBundles::new(store.stores(), &name.namespace, broker.as_deref());
                 let assign = async {
                     let partitions = system.assign_change_events(admin).await?;
-                    self.isolate_if_woken(&partitions).await;
+                    self.isolate_change_events(&partitions).await;
                     Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
                 };
                 if store.has_no_events.get(&name.namespace, assign).await? && stored.is_empty() {

@@ -156,6 +156,23 @@ fn action_in_an_awake_namespace_needs_the_snapshot_topic_isolated_or_in_use() {
     }
 }
 
+#[test]
+fn awake_namespace_is_split_only_if_a_proxy_could_give_it_a_second_reader() {
+    for (is_direct, readers, splits) in [(false, 1, 1), (false, 2, 0), (true, 1, 0)] {
+        let (broker, cli) = start(2);
+        broker.state().awake.insert("shop/orders".into());
+        broker.answer("/brokers", 200, json!(["one.invalid:8080", "two.invalid:8080"]));
+        let stats = json!({
+            "ownerBroker": if is_direct { broker.address() } else { "one.invalid:8080".into() },
+            "publishers": [],
+            "subscriptions": { "reader": { "consumers": vec![json!({}); readers] } },
+        });
+        broker.intercept(|request: &Request| request.url.path().ends_with("_events/stats"), u64::MAX, ok(stats));
+        assert_eq!(actions(&cli.plan(&[])).len(), 2);
+        assert_eq!((broker.paths("/split").len(), broker.paths("/unload").len()), (splits, 0), "{is_direct} {readers}");
+    }
+}
+
 /// The configuration for a broker at `address` whose namespace is replicated with consent.
 fn consent(broker: &MockBroker, address: &str, settings: &str) -> String {
     broker.seed_topic("shop/orders/__change_events", 1);

@@ -32,9 +32,14 @@ impl Admin {
                 starts.extend(self.registered.lock().await.first().cloned());
             }
             let is_redirected = starts.iter().all(|url| url.origin() != answer.url.origin());
-            self.homes.record(&system_topic.namespace, &answer.url, is_redirected, stats["ownerBroker"].as_str());
+            self.homes.record(&system_topic.namespace, &answer.url, is_redirected, &stats);
         }
         Ok(())
+    }
+
+    /// Whether, at the last assignment, only the owner read `__change_events` and requests cannot be sent straight to it.
+    pub(in crate::pulsar) fn has_unreachable_sole_reader(&self, namespace: &str) -> bool {
+        self.homes.has_unreachable_sole_reader(namespace)
     }
 
     /// The number of loaded non-persistent topics in a bundle. `None` if it has no owner. Asking assigns none.

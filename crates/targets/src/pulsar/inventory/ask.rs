@@ -149,7 +149,7 @@ impl PulsarInventory {
                 None => drop(ask.standing(partition).await?),
             }
         }
-        self.reader().isolate_if_woken(&partitions).await;
+        self.reader().isolate_change_events(&partitions).await;
         Ok(match (&scan.facts.topic_level, ask.admin(), partitions.as_slice()) {
             (TopicLevel::Unknown(why), Some(admin), [topic]) if Gap::parse(why) == Gap::ChangeEventsOpen => {
                 admin.is_empty(topic).await

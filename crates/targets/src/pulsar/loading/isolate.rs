@@ -12,20 +12,28 @@ use trimtab_target_api::{Class, Result};
 
 impl Reader<'_> {
     /// Call it after assigning the bundles of `change_events`. The release repeats a failed split.
-    pub(in crate::pulsar) async fn isolate_if_woken(self, change_events: &[TopicName]) {
+    pub(in crate::pulsar) async fn isolate_change_events(self, change_events: &[TopicName]) {
         for topic in change_events {
-            if !self.caches.woken.lock().await.contains(&topic.namespace) {
-                return;
-            }
+            let is_woken = self.caches.woken.lock().await.contains(&topic.namespace);
             let isolate = async {
-                if let Err(error) = self.isolate(topic).await {
+                if (is_woken || self.may_add_reader(topic).await)
+                    && let Err(error) = self.isolate(topic).await
+                {
                     let topic = topic.subject();
-                    tracing::warn!(topic, %error, "a failover before the release can load this topic's neighbours");
+                    tracing::warn!(topic, %error, "cannot split a bundle, so a failover can load this topic's neighbours");
                 }
                 Ok(())
             };
-            let _ = self.caches.isolated.get(&topic.subject(), isolate).await;
+            let _ = self.caches.isolated.get(&format!("{} {is_woken}", topic.subject()), isolate).await;
         }
+    }
+
+    /// Whether requests could open the first reader that outlives the owner. A role that cannot list brokers cannot split.
+    async fn may_add_reader(self, change_events: &TopicName) -> bool {
+        let Some(admin) = self.admin.filter(|admin| admin.has_unreachable_sole_reader(&change_events.namespace)) else {
+            return false;
+        };
+        admin.list_brokers().await.map_or_else(|error| error.class() == Class::Transient, |all| all.len() > 1)
     }
 
     /// Call it after assigning the bundles of the transaction snapshot topics, which loading any topic opens. Returns why
