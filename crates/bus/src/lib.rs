@@ -21,7 +21,6 @@ mod in_process;
 pub mod internal;
 #[cfg(feature = "nats")]
 mod jetstream;
-#[cfg(any(test, feature = "conformance"))]
 mod memory;
 mod role;
 mod sqlite;
@@ -44,7 +43,7 @@ pub use jetstream::{
     BusSizes, Connection, Credentials, DeadLetterStats, Definition, JetStream, KvStore, NatsOptions, NatsSettings,
     QueueStatus, Requirements, Results, ResultsCursor, Tls,
 };
-#[cfg(any(test, feature = "conformance"))]
+#[cfg_attr(not(feature = "conformance"), doc(hidden))]
 pub use memory::MemoryStore;
 pub use role::Role;
 pub use sqlite::SqliteStore;
