@@ -117,7 +117,8 @@ impl Namespace<'_> {
             return Ok(false);
         }
         let is_needed = match topic.base() == SYSTEM[0] {
-            true => self.connected_clients(topic).await?.1 > 0,
+            // The statistics can miss a reader that is still connecting.
+            true => self.connected_clients(topic).await?.1 > 0 || topics.contains(topic),
             // A loaded topic keeps a writer connected, so an action adds no risk.
             false => self.clients(topic).await?.is_none_or(|(writers, _)| writers == 0),
         };

@@ -19,9 +19,9 @@ pub fn check_commands(cluster: &mut StockCluster, failures: &mut Failures) {
         let namespace = format!("{tenant}/killed-{source}");
         let (scan, request) = pause_scan(cluster, &proxy, &cli, &namespace);
         scan.kill9();
-        scan.wait();
+        let killed = scan.wait();
         request.discard();
-        move_system_bundle(cluster, &namespace).unwrap();
+        move_system_bundle(cluster, &namespace).unwrap_or_else(|error| panic!("{error:#}: {killed:?}"));
         cli.plan(&["--namespace", &namespace]);
         let owners = cluster.owners(&namespace).unwrap();
         check!(failures, owners.is_empty(), "the plan after a killed one left {owners:?}");
