@@ -133,6 +133,9 @@ pub struct WakeFacts {
     pub is_awake: bool,
     /// Whether this process can leave the namespace without owners again.
     pub can_release: bool,
+    /// Whether requests could give `__change_events` a reader that outlives its owner, in a bundle that this role
+    /// cannot split.
+    pub adds_reader: bool,
     /// A topic that opening a partitioned `__change_events` would preload.
     pub preloads: Option<String>,
     /// All user topics, as far as they can be read without waking the namespace. `None` if they were not read.

@@ -31,7 +31,7 @@ pub fn is_namespace_held(namespace: &str, policy: &Policy, context: &Context<'_>
 pub fn exposes_all_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> bool {
     match wake.namespace.is_replicated() {
         true => policy.consents_to_load(context.target, &wake.namespace.name),
-        false => !wake.is_awake && !wake.can_release,
+        false => wake.adds_reader || (!wake.is_awake && !wake.can_release),
     }
 }
 
@@ -86,6 +86,10 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
         Some(danger) if namespace.is_replicated() => refuse(format!(
             "{name} is replicated, so any request can load {danger}; secure that data in Pulsar first. If that \
              takes infinite retention for the namespace, nothing in it can be reclaimed until the data may go"
+        )),
+        Some(danger) if wake.adds_reader => refuse(format!(
+            "requests about {name} may reach a broker that does not serve it, so the next failover could load {danger}; \
+             use a superuser, or a broker's advertised URL instead of a proxy"
         )),
         Some(danger) => refuse(format!(
             "{name} is idle and could not be released again, so the next failover could load {danger}; use a superuser, \

@@ -106,7 +106,7 @@ impl Wakes {
         if needs_topics(&facts, policy, context) {
             let mut topics = loading.topics(name).await?;
             // An awake namespace can show whether topic policies secure its holds.
-            if facts.is_awake && loading.address().is_some() {
+            if facts.is_awake && !facts.adds_reader && loading.address().is_some() {
                 let unread = Arc::make_mut(&mut topics).iter_mut().filter(|one| one.own.is_none());
                 for one in unread.filter(|one| is_held(&one.topic, policy, context)).collect::<Vec<_>>() {
                     one.own = loading.own_policies(&one.topic).await?.map(Box::new);
@@ -167,7 +167,8 @@ impl Wakes {
         let mut awaited: Option<BTreeSet<String>> = None;
         for _ in 0..MAX_CONFIRMATIONS {
             self.release_unused(loading).await;
-            let (mut pending, now_ms) = (self.record.prune().await.unwrap_or_default(), wall_clock_ms());
+            let Ok(mut pending) = self.record.prune().await else { break };
+            let now_ms = wall_clock_ms();
             pending.retain(|_, entry| entry.retry_ms > 0 && entry.is_due(&address, now_ms + CONFIRM_AFTER_MS));
             let awaited = awaited.get_or_insert_with(|| pending.keys().cloned().collect());
             let Some(due_ms) = awaited.iter().filter_map(|name| Some(pending.get(name)?.retry_ms)).max() else {

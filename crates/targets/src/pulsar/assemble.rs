@@ -160,12 +160,22 @@ pub(crate) fn last_ledger(value: &[u8], stat: Stat) -> LastLedger {
 
 /// Whether a topic with an open last ledger is loaded. Loading writes the ledger list, so a list that is older than the
 /// bundle's lock was left by a broker that died. Unlike the ledger, both nodes are in the local store.
-pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>) -> Loaded {
+///
+/// A split also creates locks, just before it writes the local policies at `split_zxid`, and can leave topics loaded.
+pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>, split_zxid: Option<i64>) -> Loaded {
     match lock {
         Evidence::Present(lock_created_zxid) if list_modified_zxid > *lock_created_zxid => Loaded::Yes,
+        Evidence::Present(lock_created_zxid) if Some(*lock_created_zxid) <= split_zxid => {
+            Loaded::Unknown { why: "its bundle may have been split since it was loaded; use --ask-brokers with Pulsar 4.0 or later, or wait until the bundle is unloaded".to_owned() }
+        }
         Evidence::Present(_) | Evidence::Absent => Loaded::LeftOver,
         Evidence::Unknown(why) => Loaded::Unknown { why: why.clone() },
     }
+}
+
+/// The latest transaction that can have split a bundle, given the node of the namespace's local policies.
+pub(crate) fn split_zxid(local_policies: &Stat) -> Option<i64> {
+    (local_policies.version > 0).then_some(local_policies.modified_zxid)
 }
 
 /// Builds a cursor from the value of its node.

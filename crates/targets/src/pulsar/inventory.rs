@@ -2,6 +2,7 @@
 
 pub(super) mod ask;
 mod doctor;
+mod loaded;
 mod namespace;
 mod shard;
 
@@ -150,22 +151,6 @@ impl PulsarInventory {
         Ok(Some((list, last)))
     }
 
-    /// Whether the owner of `bundle` has a topic loaded. `None` if the metadata does not show that.
-    pub(super) async fn is_loaded(&self, name: &TopicName, bundle: &str) -> Result<Option<bool>> {
-        let Some((value, stat)) = self.stores.get(&name.path()).await? else { return Ok(Some(false)) };
-        let list = super::metadata::managed_ledger_info(&value).ok();
-        // Loading opens a ledger, except in these.
-        let Some(list) = list.filter(|list| !list.terminated && !list.shadow) else { return Ok(None) };
-        Ok(match self.last_ledger(&list.ledgers).await? {
-            LastLedger::Open => {
-                let lock = self.stores.stat(&format!("/namespace/{}/{bundle}", name.namespace)).await?;
-                Some(lock.is_some_and(|lock| stat.modified_zxid > lock.created_zxid))
-            }
-            LastLedger::Unknown { .. } => None,
-            LastLedger::Closed { .. } | LastLedger::Missing => Some(false),
-        })
-    }
-
     /// Reads the latest value of a cursor, given its decoded name. `None` if the cursor does not exist.
     ///
     /// # Errors
@@ -275,9 +260,7 @@ impl PulsarInventory {
             let Some(list) = topic.ledgers.present().filter(|list| !list.is_empty()) else { return Ok(Some(topic)) };
             topic.last = self.last_ledger(list).await?;
             topic.loaded = match &topic.last {
-                LastLedger::Open => {
-                    assemble::loaded(stat.modified_zxid, &self.read_lock(scan, name, stat.modified_zxid).await?)
-                }
+                LastLedger::Open => self.read_loaded(scan, name, stat.modified_zxid).await?,
                 LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
                 _ => Loaded::No,
             };

@@ -45,9 +45,14 @@ pub(super) struct LoadCaches {
     woken: Mutex<HashSet<String>>,
     /// The system topics whose bundles were checked for neighbours.
     isolated: TtlCache<()>,
+    has_several_brokers: TtlCache<bool>,
 }
 
 impl LoadCaches {
+    pub(super) async fn is_woken(&self, namespace: &str) -> bool {
+        self.woken.lock().await.contains(namespace)
+    }
+
     /// Removes the cursor that a broker deletes on loading, and remembers that for the plan.
     pub(super) async fn drop_dedup_cursor(&self, topic: &mut LedgerCandidate) {
         super::assemble::remove_dedup_cursor(topic);
@@ -65,6 +70,7 @@ impl Default for LoadCaches {
             broker: TtlCache::new(),
             dropped_dedup: Mutex::default(),
             woken: Mutex::default(),
+            has_several_brokers: TtlCache::valid_for(TOPICS_VALID_FOR),
             isolated: TtlCache::valid_for(TOPICS_VALID_FOR),
         }
     }
@@ -209,6 +215,7 @@ impl<'a> Reader<'a> {
                 namespace,
                 is_awake: false,
                 can_release: false,
+                adds_reader: false,
                 preloads: None,
                 topics: None,
             }));
@@ -239,7 +246,24 @@ impl<'a> Reader<'a> {
                 && partitions.len() == 1
                 && (is_awake || !layout.has_scalable_topics(name).await?);
         }
-        Ok(Some(WakeFacts { namespace: Arc::new(namespace), is_awake, can_release, preloads, topics: None }))
+        let mut adds_reader = false;
+        if let (Some(admin), [change_events]) = (self.admin, &partitions[..])
+            && is_awake
+            && broker.is_none()
+            && !namespace.is_replicated()
+            && !layout.uses_extensible_load_manager().await?
+        {
+            // The bundle has an owner, so this only finds it.
+            adds_reader = admin.assign_bundle(change_events).await.is_err() || admin.has_unreachable_sole_reader(name);
+        }
+        Ok(Some(WakeFacts {
+            namespace: Arc::new(namespace),
+            is_awake,
+            can_release,
+            adds_reader,
+            preloads,
+            topics: None,
+        }))
     }
 
     async fn stored(self, store: &PulsarInventory, namespace: &str) -> Result<(Contents, Arc<StoredPolicies>)> {
@@ -282,7 +306,7 @@ impl<'a> Reader<'a> {
                 let system = SystemBundles::new(store.stores(), &name.namespace, broker.as_deref());
                 let assign = async {
                     let partitions = system.assign_change_events(admin).await?;
-                    self.isolate_change_events(&partitions).await;
+                    self.isolate_change_events(&partitions).await?;
                     Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
                 };
                 if store.has_no_events.get(&name.namespace, assign).await? && stored.is_empty() {

@@ -99,7 +99,7 @@ impl PulsarAct {
                 side_effects.extend(self.unload_neighbours(at_risk, &states, record).await?);
             }
             assigned?;
-            self.reader().isolate_change_events(&change_events).await;
+            self.reader().isolate_change_events(&change_events).await?;
             let refusal = self.reader().isolate_snapshots(&snapshots).await?;
             Ok(refusal.map_or(Prepared::Ready { change_events }, Prepared::Refused))
         };

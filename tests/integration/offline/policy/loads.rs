@@ -36,8 +36,14 @@ fn facts(
     policies.retention = topic.policies.present().map(|policies| policies.retention.value);
     let namespace =
         NamespaceFacts { name: "t/ns".into(), cluster: None, release: None, basis: Basis::Read, broker, policies };
-    let wake =
-        WakeFacts { namespace: Arc::new(namespace), is_awake: true, can_release: true, preloads: None, topics: None };
+    let wake = WakeFacts {
+        namespace: Arc::new(namespace),
+        is_awake: true,
+        can_release: true,
+        adds_reader: false,
+        preloads: None,
+        topics: None,
+    };
     (wake, OwnPolicies { local, global, ..OwnPolicies::default() })
 }
 

@@ -160,17 +160,55 @@ fn action_in_an_awake_namespace_needs_the_snapshot_topic_isolated_or_in_use() {
 fn awake_namespace_is_split_only_if_a_proxy_could_give_it_a_second_reader() {
     for (is_direct, readers, splits) in [(false, 1, 1), (false, 2, 0), (true, 1, 0)] {
         let (broker, cli) = start(2);
-        broker.state().awake.insert("shop/orders".into());
-        broker.answer("/brokers", 200, json!(["one.invalid:8080", "two.invalid:8080"]));
-        let stats = json!({
-            "ownerBroker": if is_direct { broker.address() } else { "one.invalid:8080".into() },
-            "publishers": [],
-            "subscriptions": { "reader": { "consumers": vec![json!({}); readers] } },
-        });
-        broker.intercept(|request: &Request| request.url.path().ends_with("_events/stats"), u64::MAX, ok(stats));
+        serve_from_two_brokers(&broker, is_direct, readers);
         assert_eq!(actions(&cli.plan(&[])).len(), 2);
         assert_eq!((broker.paths("/split").len(), broker.paths("/unload").len()), (splits, 0), "{is_direct} {readers}");
     }
+}
+
+#[test]
+fn failed_split_is_repeated_and_then_stops_requests_through_a_proxy() {
+    for (failures, is_asked) in [(1, true), (u64::MAX, false)] {
+        let (broker, cli) = start(2);
+        serve_from_two_brokers(&broker, false, 1);
+        broker.fail("/split", 412, failures);
+        let planned = trimtab::run(&cli.state(), &["plan", "--config", &cli.config_file()]);
+        assert_eq!((broker.paths("/split").len(), !broker.paths("orders/t0/").is_empty()), (2, is_asked));
+        assert_eq!(planned.code == 0, is_asked, "{planned:?}");
+    }
+}
+
+#[test]
+fn tenant_admin_adds_no_second_reader_beside_kept_data() {
+    for case @ (is_direct, readers, is_held, is_asked) in
+        [(false, 1, true, false), (false, 1, false, true), (false, 2, true, true), (true, 1, true, true)]
+    {
+        let (broker, cli) = start(2);
+        broker.answer("/runtime", 403, json!({}));
+        broker.answer("/brokers", 403, json!({}));
+        let retention = json!({ "retentionTimeInMinutes": 0, "retentionSizeInMB": 0 });
+        let policies = json!({ "retention_policies": retention, "message_ttl_in_seconds": 0 });
+        broker.answer("/namespaces/shop/orders", 200, policies);
+        serve_from_two_brokers(&broker, is_direct, readers);
+        if is_held {
+            cli.protect(&topic(1));
+        }
+        let plan = cli.plan(&[]);
+        assert_eq!(!broker.paths("orders/t").iter().all(|path| path.contains("/topics")), is_asked, "{case:?}");
+        assert_eq!(verdict(&plan, &subject(0)).0, if is_asked { "trim" } else { "report" }, "{case:?}");
+    }
+}
+
+/// Makes the namespace awake, with `readers` of `__change_events`. Unless `is_direct`, the mock is a proxy.
+fn serve_from_two_brokers(broker: &MockBroker, is_direct: bool, readers: usize) {
+    broker.state().awake.insert("shop/orders".into());
+    broker.answer("/brokers", 200, json!(["one.invalid:8080", "two.invalid:8080"]));
+    let stats = json!({
+        "ownerBroker": if is_direct { broker.address() } else { "one.invalid:8080".into() },
+        "publishers": [],
+        "subscriptions": { "reader": { "consumers": vec![json!({}); readers] } },
+    });
+    broker.intercept(|request: &Request| request.url.path().ends_with("_events/stats"), u64::MAX, ok(stats));
 }
 
 /// The configuration for a broker at `address` whose namespace is replicated with consent.

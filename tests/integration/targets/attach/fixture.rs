@@ -109,6 +109,12 @@ impl AdminApi {
         reply.body.trim_matches('"').to_owned()
     }
 
+    /// Splits a topic's bundle without unloading it.
+    pub(crate) fn split_bundle(&self, topic: &str) {
+        let namespace = topic.rsplit_once('/').unwrap().0;
+        self.call("PUT", &format!("admin/v2/namespaces/{namespace}/{}/split", self.bundle(topic)), None).ok().unwrap();
+    }
+
     /// Connects a new consumer and returns the subscription's whole backlog.
     pub(crate) fn backlog(&self, topic: &str, subscription: &str) -> Vec<Position> {
         let mut consumer = self.consumer(topic, subscription, SubType::Exclusive).unwrap();

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use futures::future::{BoxFuture, FutureExt};
-use trimtab_events::{Candidate, Evidence, LedgerCandidate, Log, SubscriberCandidate};
+use trimtab_events::{Candidate, Evidence, LedgerCandidate, Loaded, Log, SubscriberCandidate};
 use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_targets::pulsar::{
     Admin, AdminOptions, AskBrokers, BrokerCursor, PulsarInventory, Settings, TopicName, TopicPolicies,
@@ -46,6 +46,10 @@ impl AskBrokers for RecordingAdmin {
 
     fn loaded<'a>(&'a self, _: &'a str, _: &'a [String]) -> BoxFuture<'a, Result<(), TargetError>> {
         futures::future::ready(Ok(())).boxed()
+    }
+
+    fn admin(&self) -> Option<&Admin> {
+        Some(&self.admin)
     }
 }
 
@@ -113,6 +117,11 @@ pub(crate) fn broker_reports_loaded_cursor_positions(rig: &Arc<PulsarRig>) {
     let online = observe(&fixture, &asking, topic);
     assert_eq!(online.subscribers[0].connected, Evidence::Present(1));
     assert_ne!(progress(&online), at_first);
+    // A split without an unload renews the bundle's lock, and the topic stays loaded.
+    fixture.rest.split_bundle(topic);
+    assert_eq!(observe(&fixture, &asking, topic).subscribers[0].connected, Evidence::Present(1));
+    let Log::Pulsar(log) = observe(&fixture, &metadata_only, topic).log else { panic!() };
+    assert!(matches!(&log.loaded, Loaded::Unknown { why } if why.contains("--ask-brokers")), "{log:?}");
     consumer.close();
     // A consumer acknowledges 1 message in the middle of the backlog.
     let mut consumer = fixture.rest.consumer(topic, "s", SubType::Shared).unwrap();

@@ -49,7 +49,7 @@ pub(super) fn describe_changes(configs: &[ProcessConfig]) -> &'static str {
     match configs.iter().any(|config| wakes_namespaces(config) && consents(config)) {
         true => "No action ran, but brokers may have applied their policies where allow_namespace_load is set.",
         false if configs.iter().any(wakes_namespaces) => {
-            "No user topic was changed, but waking an idle namespace can split one bundle; see docs/pulsar-loading.md."
+            "No user topic was changed, but asking brokers can split one bundle per namespace; see docs/pulsar-loading.md."
         }
         false => "Nothing was changed.",
     }

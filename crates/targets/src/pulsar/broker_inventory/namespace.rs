@@ -106,7 +106,7 @@ impl BrokerInventory {
     async fn assign(&self, namespace: &ListedNamespace) -> Result<Vec<TopicName>> {
         let system = SystemBundles::new(namespace, &namespace.name, namespace.broker.as_deref());
         let partitions = system.assign_change_events(&self.admin).await?;
-        self.reader().isolate_change_events(&partitions).await;
+        self.reader().isolate_change_events(&partitions).await?;
         Ok(partitions)
     }
 

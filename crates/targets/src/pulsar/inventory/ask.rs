@@ -9,6 +9,7 @@ use trimtab_events::internal::v1::Gap;
 use trimtab_events::{Cursor, CursorKind, LedgerCandidate, Loaded, TopicClass};
 
 use super::{NamespaceScan, PulsarInventory, topic_item};
+use crate::pulsar::admin::inventory::LoadState;
 use crate::pulsar::assemble::apply_broker_cursors;
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::SystemBundles;
@@ -128,6 +129,18 @@ impl PulsarInventory {
         Ok(Some(topic))
     }
 
+    /// Asks the owner about a topic whose last ledger is open. `None` without an answer.
+    pub(super) async fn ask_loaded(&self, scan: &NamespaceScan, name: &TopicName) -> Option<Loaded> {
+        let ask = self.ask_in(scan)?;
+        let admin = ask.admin()?;
+        scan.answered(self.prepare_once(ask, scan).await)?;
+        match scan.answered(admin.load_state(name).await)? {
+            LoadState::Loaded => Some(Loaded::Yes),
+            LoadState::Unloaded { .. } => Some(Loaded::LeftOver),
+            LoadState::Unknown(_) => None,
+        }
+    }
+
     async fn prepare_once(&self, ask: &dyn AskBrokers, scan: &NamespaceScan) -> Result<bool> {
         scan.prepared.get_or_init(|| self.prepare_questions(ask, scan)).await.clone()
     }
@@ -149,7 +162,7 @@ impl PulsarInventory {
                 None => drop(ask.standing(partition).await?),
             }
         }
-        self.reader().isolate_change_events(&partitions).await;
+        self.reader().isolate_change_events(&partitions).await?;
         Ok(match (&scan.facts.topic_level, ask.admin(), partitions.as_slice()) {
             (TopicLevel::Unknown(why), Some(admin), [topic]) if Gap::parse(why) == Gap::ChangeEventsOpen => {
                 admin.is_empty(topic).await

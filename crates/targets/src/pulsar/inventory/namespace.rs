@@ -1,4 +1,4 @@
-//! Reads what all topics of a namespace share: policies, partition counts and bundle owners.
+//! Reads what all topics of a namespace share: policies and partition counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub(super) struct NamespaceScan {
     partitioned: Evidence<Vec<String>>,
     /// The partition count of each partitioned topic, and whether it is a shadow.
     counts: Mutex<HashMap<String, (Evidence<u32>, bool)>>,
-    locks: Mutex<HashMap<String, i64>>,
-    oldest_broker: OnceCell<i64>,
+    pub(super) locks: Mutex<HashMap<String, i64>>,
+    pub(super) oldest_broker: OnceCell<i64>,
     /// The result of preparing the namespace for questions to brokers.
     pub(super) prepared: OnceCell<Result<bool>>,
     /// The first question that a broker did not answer.
@@ -244,60 +244,5 @@ impl PulsarInventory {
         *count = partitions;
         topic.shadow |= shadow;
         Ok(())
-    }
-
-    /// The revision at which the longest-running broker registered.
-    async fn oldest_broker(&self) -> Result<i64> {
-        let mut oldest = i64::MAX;
-        for broker in self.stores.children("/loadbalance/brokers").await?.unwrap_or_default() {
-            let stat = self.stores.stat(&format!("/loadbalance/brokers/{broker}")).await?;
-            oldest = oldest.min(stat.map_or(i64::MAX, |stat| stat.created_zxid));
-        }
-        Ok(oldest)
-    }
-
-    /// The lock of a topic's bundle, read after the ledger list that it is compared with.
-    pub(super) async fn read_lock(
-        &self,
-        scan: &NamespaceScan,
-        name: &TopicName,
-        list_modified_zxid: i64,
-    ) -> Result<Evidence<i64>> {
-        if !self.stores.of("/namespace").orders_revisions() {
-            return Ok(Evidence::Unknown(
-                "the metadata store does not order the revisions of different nodes".to_owned(),
-            ));
-        }
-        let bundle = match scan.facts.bundle(name) {
-            Ok(bundle) => bundle,
-            Err(why) => return Ok(Evidence::Unknown(why)),
-        };
-        // A lock that was older than the list remains older. In any other case, read the lock again.
-        if let Some(known) = scan.locks.lock().await.get(&bundle).filter(|lock| list_modified_zxid > **lock) {
-            return Ok(Evidence::Present(*known));
-        }
-        match self.stores.stat(&format!("/namespace/{}/{bundle}", scan.name)).await? {
-            Some(stat) if stat.ephemeral => {
-                scan.locks.lock().await.insert(bundle, stat.created_zxid);
-                Ok(Evidence::Present(stat.created_zxid))
-            }
-            _ if self.stores.stat("/loadbalance/extension").await?.is_some() => {
-                // No running broker can have loaded a topic that was last written before all of them started.
-                if list_modified_zxid < *scan.oldest_broker.get_or_try_init(|| self.oldest_broker()).await? {
-                    return Ok(Evidence::Absent);
-                }
-                // If no broker has joined or left since the topic was written, its writer is still running.
-                if let Some(brokers) = self.stores.stat("/loadbalance/brokers").await?
-                    && brokers.children_zxid < list_modified_zxid
-                    && self.stores.uses_extensible_load_manager().await?
-                {
-                    return Ok(Evidence::Present(brokers.children_zxid));
-                }
-                Ok(Evidence::Unknown(
-                    "the extensible load manager does not store bundle owners in the metadata store".to_owned(),
-                ))
-            }
-            _ => Ok(Evidence::Absent),
-        }
     }
 }

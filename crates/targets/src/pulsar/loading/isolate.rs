@@ -8,24 +8,28 @@ use super::release::Namespace;
 use super::{Metadata, Reader};
 use crate::pulsar::names::{SYSTEM, TopicName};
 use crate::pulsar::system_bundles::NamespaceLayout;
-use trimtab_target_api::{Class, Result};
+use trimtab_target_api::{Class, Result, TargetError};
 
 impl Reader<'_> {
-    /// Call it after assigning the bundles of `change_events`. The release repeats a failed split.
-    pub(in crate::pulsar) async fn isolate_change_events(self, change_events: &[TopicName]) {
+    /// Call it after assigning the bundles of `change_events`. Fails if further requests would add to the risk of a
+    /// bundle that cannot be split.
+    pub(in crate::pulsar) async fn isolate_change_events(self, change_events: &[TopicName]) -> Result<()> {
         for topic in change_events {
-            let is_woken = self.caches.woken.lock().await.contains(&topic.namespace);
-            let isolate = async {
-                if (is_woken || self.may_add_reader(topic).await)
-                    && let Err(error) = self.isolate(topic).await
-                {
-                    let topic = topic.subject();
-                    tracing::warn!(topic, %error, "cannot split a bundle, so a failover can load this topic's neighbours");
-                }
-                Ok(())
-            };
-            let _ = self.caches.isolated.get(&format!("{} {is_woken}", topic.subject()), isolate).await;
+            let (subject, is_woken) = (topic.subject(), self.caches.is_woken(&topic.namespace).await);
+            if !is_woken && !self.may_add_reader(topic).await {
+                continue;
+            }
+            let Err(error) = self.caches.isolated.get(&subject, self.isolate(topic)).await else { continue };
+            if self.may_add_reader(topic).await {
+                let what =
+                    format!("isolating {subject}, which requests through a proxy need; retry, or use a broker's URL");
+                let class = if error.class() == Class::Transient { Class::Transient } else { Class::Refused };
+                return Err(TargetError::new(class, what, error));
+            }
+            // The namespace is awake either way, and the release repeats the split.
+            tracing::warn!(topic = subject, %error, "cannot split a bundle, so its next move can load this topic's neighbours");
         }
+        Ok(())
     }
 
     /// Whether requests could open the first reader that outlives the owner. A role that cannot list brokers cannot split.
@@ -33,21 +37,18 @@ impl Reader<'_> {
         let Some(admin) = self.admin.filter(|admin| admin.has_unreachable_sole_reader(&change_events.namespace)) else {
             return false;
         };
-        admin.list_brokers().await.map_or_else(|error| error.class() == Class::Transient, |all| all.len() > 1)
+        let ask = async {
+            let brokers = admin.list_brokers().await;
+            Ok(brokers.map_or_else(|error| error.class() == Class::Transient, |all| all.len() > 1))
+        };
+        self.caches.has_several_brokers.get("", ask).await.unwrap_or(true)
     }
 
     /// Call it after assigning the bundles of the transaction snapshot topics, which loading any topic opens. Returns why
     /// no topic may be loaded.
     pub(in crate::pulsar) async fn isolate_snapshots(self, snapshots: &[TopicName]) -> Result<Option<String>> {
         for topic in snapshots {
-            let isolate = async {
-                match self.isolate(topic).await {
-                    // Another executor may have split the bundle at the same time.
-                    Err(error) if error.class() != Class::Refused => self.isolate(topic).await,
-                    result => result,
-                }
-            };
-            match self.caches.isolated.get(&topic.subject(), isolate).await {
+            match self.caches.isolated.get(&topic.subject(), self.isolate(topic)).await {
                 Err(error) if error.class() != Class::Transient => {
                     return Ok(Some(format!(
                         "a failover could load the topics that share a bundle with {}, and the bundle cannot be split \
@@ -62,6 +63,14 @@ impl Reader<'_> {
     }
 
     async fn isolate(self, topic: &TopicName) -> Result<()> {
+        match Box::pin(self.isolate_once(topic)).await {
+            // Another process may have split the bundle at the same time.
+            Err(error) if error.class() != Class::Refused => Box::pin(self.isolate_once(topic)).await,
+            result => result,
+        }
+    }
+
+    async fn isolate_once(self, topic: &TopicName) -> Result<()> {
         match self.metadata {
             Metadata::Store(store) => {
                 // A follower may not show the new owner yet.
@@ -111,7 +120,10 @@ impl Reader<'_> {
 impl Namespace<'_> {
     /// Splits the bundle of a system topic if a reader could preload another topic in it. Returns whether it did.
     pub(super) async fn isolate(&self, topic: &TopicName, topics: &[TopicName]) -> Result<bool> {
-        let Some(bundle) = self.bundle_of(topic) else { return Ok(false) };
+        let Some(bundle) = self.bundle_of(topic) else {
+            let what = format!("finding the bundle of {}", topic.subject());
+            return Err(TargetError::new(Class::Invalid, what, "the namespace's bundle boundaries cannot be read"));
+        };
         let is_neighbour = |other: &TopicName| other != topic && self.bundle_of(other).as_ref() == Some(&bundle);
         if !topics.iter().any(is_neighbour) {
             return Ok(false);

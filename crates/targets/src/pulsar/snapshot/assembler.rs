@@ -43,6 +43,7 @@ pub(super) struct Assembler<'f> {
     locks_seen: (Option<u64>, u64),
     /// The creation zxid of each bundle's lock.
     locks: BTreeMap<String, i64>,
+    split_zxid: Option<i64>,
     stored: BTreeMap<String, TopicPolicies>,
     /// Why a stored policy could not be decoded.
     stored_error: Option<String>,
@@ -88,6 +89,7 @@ impl<'f> Assembler<'f> {
             facts: Namespace::unread(),
             locks_seen: (None, 0),
             locks: BTreeMap::new(),
+            split_zxid: None,
             stored: BTreeMap::new(),
             stored_error: None,
             change_events: Contents::Empty,
@@ -129,6 +131,7 @@ impl<'f> Assembler<'f> {
                 if let Some(policies) = self.shared.lock().namespaces.get_mut(shard) {
                     add_unclassified(policies, node.value);
                 }
+                self.split_zxid = assemble::split_zxid(&node.stat);
                 self.facts.boundaries =
                     policies::boundaries(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
             }
@@ -203,6 +206,7 @@ impl<'f> Assembler<'f> {
         };
         self.locks_seen = (None, 0);
         self.locks.clear();
+        self.split_zxid = None;
         self.stored.clear();
         self.stored_error = None;
         self.change_events = Contents::Empty;
@@ -307,7 +311,7 @@ impl<'f> Assembler<'f> {
         match last {
             LastLedger::Open => {
                 let lock = self.facts.bundle(name).map_or_else(Evidence::Unknown, |bundle| self.lock(&bundle));
-                assemble::loaded(list_modified_zxid, &lock)
+                assemble::loaded(list_modified_zxid, &lock, self.split_zxid)
             }
             LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
             _ => Loaded::No,

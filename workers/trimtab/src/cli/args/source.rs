@@ -42,7 +42,7 @@ pub struct SourceArgs {
     pub topic_policies: Option<PathBuf>,
     /// Query brokers for topic-level policies and the cursor positions of loaded topics. This loads each namespace's
     /// __change_events topic, and is refused if the broker could load other topics with it. It can split one bundle
-    /// of an idle namespace
+    /// per namespace
     #[arg(long, help_heading = SOURCE)]
     pub ask_brokers: bool,
     /// Admin URL of a Pulsar broker or proxy, http(s)://HOST:PORT with an optional path prefix; may be repeated
