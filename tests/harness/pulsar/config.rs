@@ -119,7 +119,7 @@ delayedDeliveryMinIndexCountPerBucket=5 delayedDeliveryMaxIndexesPerBucketSnapsh
 delayedDeliveryMaxTimeStepPerBucketSnapshotSegmentSeconds=1
 numIOThreads=2 numHttpServerThreads=16 numOrderedExecutorThreads=2 managedLedgerNumSchedulerThreads=2
 bookkeeperClientNumIoThreads=2 bookkeeperClientNumWorkerThreads=2 bookkeeperNumberOfChannelsPerBookie=1
-managedLedgerCacheSizeMB=16
+managedLedgerCacheSizeMB=16 managedLedgerCacheEvictionIntervalMs=1000
 ";
 
 fn hmac_sha256(key: &[u8], message: &[u8]) -> Vec<u8> {

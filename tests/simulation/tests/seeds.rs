@@ -79,7 +79,7 @@ fn invariants_hold_for_every_seed() {
 
 #[test]
 fn same_seed_produces_the_same_log() {
-    check_repeatability(0..5);
+    check_repeatability(0..2);
 }
 
 mod soak {

@@ -210,10 +210,14 @@ fn releases_no_more(after: &Decision, before: &Decision) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
+    check_agreement(0..100).await;
+}
+
+async fn check_agreement(seeds: std::ops::Range<u64>) {
     const NAMES: [&str; 9] =
         ["t", "t/n/p", "persistent://t/n/p-partition-1", "t/n/x", "t/*", "region/t", "acme", "**", "ledger/12"];
     let (mut removed, mut verdicts) = (0, std::collections::BTreeSet::new());
-    for seed in 0..300 {
+    for seed in seeds.clone() {
         println!("seed {seed}");
         let rng = &mut fastrand::Rng::with_seed(seed);
         let (target, store) = (generate_target(rng), Arc::new(MemoryStore::default()));
@@ -254,5 +258,16 @@ async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
         verdicts.extend(planned.0.values().map(|decision| decision.verdict));
         assert_eq!(essentials(run(&target, &compile(&rules), &store).await), essentials(planned), "{rules:?}");
     }
-    assert!(removed > 100 && verdicts.len() >= 5, "too few cases: {removed} actions removed, {verdicts:?}");
+    assert!(
+        removed > seeds.count() / 3 && verdicts.len() >= 5,
+        "too few cases: {removed} actions removed, {verdicts:?}"
+    );
+}
+
+mod soak {
+    #[tokio::test(start_paused = true)]
+    async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
+        let first = std::env::var("TRIMTAB_SEED").map_or(0, |seed| seed.parse().unwrap());
+        super::check_agreement(first..first + 1_000).await;
+    }
 }

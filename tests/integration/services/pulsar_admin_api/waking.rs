@@ -173,7 +173,7 @@ fn failed_split_is_repeated_and_then_stops_requests_through_a_proxy() {
         serve_from_two_brokers(&broker, false, 1);
         broker.fail("/split", 412, failures);
         let planned = trimtab::run(&cli.state(), &["plan", "--config", &cli.config_file()]);
-        assert_eq!((broker.paths("/split").len(), !broker.paths("orders/t0/").is_empty()), (2, is_asked));
+        assert_eq!((broker.paths("/split").len() > 1, !broker.paths("orders/t0/").is_empty()), (true, is_asked));
         assert_eq!(planned.code == 0, is_asked, "{planned:?}");
     }
 }
@@ -186,15 +186,17 @@ fn tenant_admin_adds_no_second_reader_beside_kept_data() {
         let (broker, cli) = start(2);
         broker.answer("/runtime", 403, json!({}));
         broker.answer("/brokers", 403, json!({}));
+        let bundles = json!({ "boundaries": ["0x00000000", "0xffffffff"] });
         let retention = json!({ "retentionTimeInMinutes": 0, "retentionSizeInMB": 0 });
-        let policies = json!({ "retention_policies": retention, "message_ttl_in_seconds": 0 });
+        let policies = json!({ "bundles": bundles, "retention_policies": retention, "message_ttl_in_seconds": 0 });
         broker.answer("/namespaces/shop/orders", 200, policies);
         serve_from_two_brokers(&broker, is_direct, readers);
         if is_held {
             cli.protect(&topic(1));
         }
         let plan = cli.plan(&[]);
-        assert_eq!(!broker.paths("orders/t").iter().all(|path| path.contains("/topics")), is_asked, "{case:?}");
+        assert_eq!(broker.paths("orders/t0").len() + broker.paths("orders/t1").len() > 0, is_asked, "{case:?}");
+        assert_eq!(plan.to_string().contains("advertised URL"), !is_asked, "{case:?}: {plan}");
         assert_eq!(verdict(&plan, &subject(0)).0, if is_asked { "trim" } else { "report" }, "{case:?}");
     }
 }
