@@ -14,6 +14,9 @@ use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
 
+const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
+                           run `trimtab plan --ask-brokers` for the cause and the next step";
+
 impl Executor {
     /// Verifies each action that has an intent but no outcome, and records the outcome. A crash or a failed write to
     /// the audit log leaves such actions. Returns their number.
@@ -45,17 +48,20 @@ impl Executor {
         let decision = decision.ok_or_else(missing)?;
         let access = self.enter_namespace(&decision).await?;
         let refusal =
-            access.as_ref().filter(|access| !access.facts.is_awake).and_then(|access| access.refusal.as_ref());
+            access.as_ref().filter(|access| !access.facts.allows_reads()).and_then(|access| access.refusal.as_ref());
         let reads_wake = self.parts.inventory.loading().is_some_and(|loading| loading.address().is_some());
+        let left_loaded = refusal.and(access.as_ref()).filter(|access| access.facts.is_awake).map(|_| LEFT_LOADED);
         if let Some((_, why)) = refusal.filter(|_| reads_wake) {
             let says = format!("the result of the interrupted action is unknown: {}", why.says);
-            let conclusion = Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", says) };
+            let mut conclusion = Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", says) };
+            conclusion.reasons.extend(left_loaded.map(|says| reason("call", says)));
             return self.finish_action(&decision, conclusion, decision.decided_ms, out).await;
         }
         let mut seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
         let status = status_after_restart(&decision, before.as_ref(), after.as_ref());
         let mut reasons = vec![reason("restart", VERIFIED_LATER)];
+        reasons.extend(left_loaded.map(|says| reason("call", says)));
         if after.is_none() {
             reasons.push(reason("verify", GONE));
         }

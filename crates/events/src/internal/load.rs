@@ -133,13 +133,29 @@ pub struct WakeFacts {
     pub is_awake: bool,
     /// Whether this process can leave the namespace without owners again.
     pub can_release: bool,
-    /// Whether requests could give `__change_events` a reader that outlives its owner, in a bundle that this role
+    /// Why requests could give `__change_events` a reader that outlives its owner, in a bundle that this role
     /// cannot split.
-    pub adds_reader: bool,
+    pub reader_risk: Option<ReaderRisk>,
     /// A topic that opening a partitioned `__change_events` would preload.
     pub preloads: Option<String>,
     /// All user topics, as far as they can be read without waking the namespace. `None` if they were not read.
     pub topics: Option<Arc<[Neighbour]>>,
+}
+
+impl WakeFacts {
+    /// Whether requests that load no topic leave the readers of `__change_events` as they are.
+    pub fn allows_reads(&self) -> bool {
+        self.is_awake && self.reader_risk.is_none()
+    }
+}
+
+/// Why requests cannot be sent straight to the only broker that reads `__change_events`.
+#[derive(Debug, Clone)]
+pub enum ReaderRisk {
+    /// The URL leads to a proxy or load balancer.
+    Proxy,
+    /// The request that finds the broker failed with this error.
+    OwnerUnknown(String),
 }
 
 /// A topic that a broker may load together with another.

@@ -1,6 +1,6 @@
 //! Decides whether brokers may be asked about the topics of a namespace. Any such request opens `__change_events`.
 
-use trimtab_events::internal::load::{LoadFacts, Neighbour, WakeFacts};
+use trimtab_events::internal::load::{LoadFacts, Neighbour, ReaderRisk, WakeFacts};
 
 use super::causes::has_shadow;
 use super::{refuse, threats};
@@ -31,7 +31,7 @@ pub fn is_namespace_held(namespace: &str, policy: &Policy, context: &Context<'_>
 pub fn exposes_all_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> bool {
     match wake.namespace.is_replicated() {
         true => policy.consents_to_load(context.target, &wake.namespace.name),
-        false => wake.adds_reader || (!wake.is_awake && !wake.can_release),
+        false => wake.reader_risk.is_some() || (!wake.is_awake && !wake.can_release),
     }
 }
 
@@ -76,22 +76,26 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
     };
     let hides_shadows =
         !policy.load.assumes_no_shadows && topics.iter().any(|one| one.topic.cursors.unknown().is_some());
-    match topics.iter().find_map(danger) {
-        None if namespace.is_replicated() && hides_shadows => refuse(format!(
+    match (topics.iter().find_map(danger), &wake.reader_risk) {
+        (None, _) if namespace.is_replicated() && hides_shadows => refuse(format!(
             "{name} is replicated, so any request can load a shadow topic, which can delete kept data in another \
              namespace. Only the metadata store shows shadow topics in time; use --from zk://, or set \
              pulsar.assume_no_shadow_topics = true if the cluster has none"
         )),
-        None => Ok(()),
-        Some(danger) if namespace.is_replicated() => refuse(format!(
+        (None, _) => Ok(()),
+        (Some(danger), _) if namespace.is_replicated() => refuse(format!(
             "{name} is replicated, so any request can load {danger}; secure that data in Pulsar first. If that \
              takes infinite retention for the namespace, nothing in it can be reclaimed until the data may go"
         )),
-        Some(danger) if wake.adds_reader => refuse(format!(
+        (Some(danger), Some(ReaderRisk::OwnerUnknown(error))) => refuse(format!(
+            "the broker that serves {name} is unknown ({error}), and after a request to another one the next failover \
+             could load {danger}; fix that error and retry"
+        )),
+        (Some(danger), Some(ReaderRisk::Proxy)) => refuse(format!(
             "requests about {name} may reach a broker that does not serve it, so the next failover could load {danger}; \
              use a superuser, or a broker's advertised URL instead of a proxy"
         )),
-        Some(danger) => refuse(format!(
+        (Some(danger), None) => refuse(format!(
             "{name} is idle and could not be released again, so the next failover could load {danger}; use a superuser, \
              retry while clients use the namespace, or see docs/pulsar-loading.md#releasing-a-namespace"
         )),

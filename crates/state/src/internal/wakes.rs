@@ -106,7 +106,7 @@ impl Wakes {
         if needs_topics(&facts, policy, context) {
             let mut topics = loading.topics(name).await?;
             // An awake namespace can show whether topic policies secure its holds.
-            if facts.is_awake && !facts.adds_reader && loading.address().is_some() {
+            if facts.allows_reads() && loading.address().is_some() {
                 let unread = Arc::make_mut(&mut topics).iter_mut().filter(|one| one.own.is_none());
                 for one in unread.filter(|one| is_held(&one.topic, policy, context)).collect::<Vec<_>>() {
                     one.own = loading.own_policies(&one.topic).await?.map(Box::new);

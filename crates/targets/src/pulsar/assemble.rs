@@ -166,7 +166,9 @@ pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>, split_zxid: 
     match lock {
         Evidence::Present(lock_created_zxid) if list_modified_zxid > *lock_created_zxid => Loaded::Yes,
         Evidence::Present(lock_created_zxid) if Some(*lock_created_zxid) <= split_zxid => {
-            Loaded::Unknown { why: "its bundle may have been split since it was loaded; use --ask-brokers with Pulsar 4.0 or later, or wait until the bundle is unloaded".to_owned() }
+            let why = "its bundle may have been split since it was loaded; use --ask-brokers with Pulsar 4.0 or \
+                       later, or wait until the bundle is unloaded";
+            Loaded::Unknown { why: why.to_owned() }
         }
         Evidence::Present(_) | Evidence::Absent => Loaded::LeftOver,
         Evidence::Unknown(why) => Loaded::Unknown { why: why.clone() },

@@ -3,7 +3,7 @@
 mod isolate;
 mod release;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,9 @@ use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
-use trimtab_events::internal::load::{Basis, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, WakeFacts};
+use trimtab_events::internal::load::{
+    Basis, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, ReaderRisk, WakeFacts,
+};
 use trimtab_events::{Candidate, LedgerCandidate, Scope, Seen, TopicClass};
 
 use super::broker_settings::BrokerSettings;
@@ -41,16 +43,21 @@ pub(super) struct LoadCaches {
     broker: TtlCache<Option<Arc<BrokerSettings>>>,
     /// The topics from which a scan has left out a deduplication cursor, with the version that it read.
     dropped_dedup: Mutex<HashMap<String, Seen>>,
-    /// See [`Loading::set_woken`].
-    woken: Mutex<HashSet<String>>,
+    /// See [`Loading::set_woken`] and [`LoadCaches::idle_zxid`].
+    woken: Mutex<HashMap<String, Option<i64>>>,
     /// The system topics whose bundles were checked for neighbours.
     isolated: TtlCache<()>,
     has_several_brokers: TtlCache<bool>,
 }
 
 impl LoadCaches {
-    pub(super) async fn is_woken(&self, namespace: &str) -> bool {
-        self.woken.lock().await.contains(namespace)
+    async fn is_woken(&self, namespace: &str) -> bool {
+        self.woken.lock().await.contains_key(namespace)
+    }
+
+    /// A revision after which the namespace had no owners. No topic has stayed loaded since before it.
+    pub(super) async fn idle_zxid(&self, namespace: &str) -> Option<i64> {
+        *self.woken.lock().await.get(namespace)?
     }
 
     /// Removes the cursor that a broker deletes on loading, and remembers that for the plan.
@@ -215,7 +222,7 @@ impl<'a> Reader<'a> {
                 namespace,
                 is_awake: false,
                 can_release: false,
-                adds_reader: false,
+                reader_risk: None,
                 preloads: None,
                 topics: None,
             }));
@@ -246,7 +253,7 @@ impl<'a> Reader<'a> {
                 && partitions.len() == 1
                 && (is_awake || !layout.has_scalable_topics(name).await?);
         }
-        let mut adds_reader = false;
+        let mut reader_risk = None;
         if let (Some(admin), [change_events]) = (self.admin, &partitions[..])
             && is_awake
             && broker.is_none()
@@ -254,13 +261,16 @@ impl<'a> Reader<'a> {
             && !layout.uses_extensible_load_manager().await?
         {
             // The bundle has an owner, so this only finds it.
-            adds_reader = admin.assign_bundle(change_events).await.is_err() || admin.has_unreachable_sole_reader(name);
+            reader_risk = match admin.assign_bundle(change_events).await {
+                Ok(()) => admin.has_unreachable_sole_reader(name).then_some(ReaderRisk::Proxy),
+                Err(error) => Some(ReaderRisk::OwnerUnknown(error.to_string())),
+            };
         }
         Ok(Some(WakeFacts {
             namespace: Arc::new(namespace),
             is_awake,
             can_release,
-            adds_reader,
+            reader_risk,
             preloads,
             topics: None,
         }))
@@ -332,12 +342,16 @@ impl<'a> Reader<'a> {
     }
 
     async fn set_woken(self, namespace: &str, is_woken: bool) {
-        let mut woken = self.caches.woken.lock().await;
-        if is_woken {
-            woken.insert(namespace.to_owned());
-        } else {
-            woken.remove(namespace);
+        if !is_woken {
+            self.caches.woken.lock().await.remove(namespace);
+            return;
         }
+        // The list of brokers has changed after any crash that left a ledger open. An error leaves such a topic unknown.
+        let brokers = match self.metadata {
+            Metadata::Store(store) => store.stores().stat("/loadbalance/brokers").await.ok().flatten(),
+            Metadata::Brokers(_) => None,
+        };
+        self.caches.woken.lock().await.insert(namespace.to_owned(), brokers.map(|stat| stat.children_zxid));
     }
 
     async fn forget(self, namespace: &str) {

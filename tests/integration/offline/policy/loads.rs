@@ -40,7 +40,7 @@ fn facts(
         namespace: Arc::new(namespace),
         is_awake: true,
         can_release: true,
-        adds_reader: false,
+        reader_risk: None,
         preloads: None,
         topics: None,
     };

@@ -267,7 +267,7 @@ async fn check_agreement(seeds: std::ops::Range<u64>) {
 mod soak {
     #[tokio::test(start_paused = true)]
     async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
-        let first = std::env::var("TRIMTAB_SEED").map_or(0, |seed| seed.parse().unwrap());
+        let first = trimtab_tests::random::SeededRng::new().below(1 << 31);
         super::check_agreement(first..first + 1_000).await;
     }
 }

@@ -184,12 +184,7 @@ fn tenant_admin_adds_no_second_reader_beside_kept_data() {
         [(false, 1, true, false), (false, 1, false, true), (false, 2, true, true), (true, 1, true, true)]
     {
         let (broker, cli) = start(2);
-        broker.answer("/runtime", 403, json!({}));
-        broker.answer("/brokers", 403, json!({}));
-        let bundles = json!({ "boundaries": ["0x00000000", "0xffffffff"] });
-        let retention = json!({ "retentionTimeInMinutes": 0, "retentionSizeInMB": 0 });
-        let policies = json!({ "bundles": bundles, "retention_policies": retention, "message_ttl_in_seconds": 0 });
-        broker.answer("/namespaces/shop/orders", 200, policies);
+        serve_a_tenant_admin(&broker);
         serve_from_two_brokers(&broker, is_direct, readers);
         if is_held {
             cli.protect(&topic(1));
@@ -199,6 +194,56 @@ fn tenant_admin_adds_no_second_reader_beside_kept_data() {
         assert_eq!(plan.to_string().contains("advertised URL"), !is_asked, "{case:?}: {plan}");
         assert_eq!(verdict(&plan, &subject(0)).0, if is_asked { "trim" } else { "report" }, "{case:?}");
     }
+}
+
+#[test]
+fn refusal_names_the_failed_request_for_the_owner() {
+    let (broker, cli) = start(2);
+    serve_a_tenant_admin(&broker);
+    broker.state().awake.insert("shop/orders".into());
+    broker.fail("/__change_events/stats", 403, u64::MAX);
+    cli.protect(&topic(1));
+    let plan = cli.plan(&[]).to_string();
+    assert!(plan.contains("__change_events") && !plan.contains("proxy"), "{plan}");
+    assert_eq!(broker.paths("orders/t0"), [""; 0]);
+}
+
+#[test]
+fn interrupted_action_of_a_tenant_admin_adds_no_second_reader() {
+    let (broker, cli) = start(1);
+    serve_a_tenant_admin(&broker);
+    serve_from_two_brokers(&broker, false, 1);
+    let proxy = Proxy::plain(&broker.address()).unwrap();
+    cli.configure(&format!("[pulsar]\nmetadata = 'http://{}'\n{ANY_SHARE}", proxy.address()));
+    let held = proxy.hold_request(&["t0/trim"]);
+    let run = trimtab::start("run", &cli.state(), &["run", "--apply", "--config", &cli.config_file()], &[]).unwrap();
+    let _held = held.wait();
+    drop(run);
+    broker.seed_topic(&topic(1), 4);
+    cli.protect(&topic(1));
+    let before = broker.paths("orders/t0");
+    cli.run(&["run", "--apply"]);
+    assert_eq!(broker.paths("orders/t0"), before);
+    let log = cli.succeed(&["audit", "show", &subject(0)]).out;
+    assert!(log.contains("may still be loaded"), "{log}");
+}
+
+#[test]
+fn unknown_bundles_stop_requests_through_a_proxy() {
+    let (broker, cli) = start(1);
+    broker.answer("/namespaces/shop/orders", 200, json!({ "bundles": { "boundaries": [] } }));
+    serve_from_two_brokers(&broker, false, 1);
+    let planned = trimtab::run(&cli.state(), &["plan", "--config", &cli.config_file()]);
+    assert!(planned.code != 0 && broker.paths("orders/t0/").is_empty(), "{planned:?}");
+}
+
+fn serve_a_tenant_admin(broker: &MockBroker) {
+    broker.answer("/runtime", 403, json!({}));
+    broker.answer("/brokers", 403, json!({}));
+    let bundles = json!({ "boundaries": ["0x00000000", "0xffffffff"] });
+    let retention = json!({ "retentionTimeInMinutes": 0, "retentionSizeInMB": 0 });
+    let policies = json!({ "bundles": bundles, "retention_policies": retention, "message_ttl_in_seconds": 0 });
+    broker.answer("/namespaces/shop/orders", 200, policies);
 }
 
 /// Makes the namespace awake, with `readers` of `__change_events`. Unless `is_direct`, the mock is a proxy.

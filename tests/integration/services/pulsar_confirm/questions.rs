@@ -41,9 +41,14 @@ fn loaded_topic_is_asked_under_the_extensible_load_manager(zookeeper: &ZooKeeper
     let failed = cli.expect_exit(4, &["plan", "--ask-brokers"]);
     assert!(failed.out.contains("401"), "{failed:?}");
 
+    // The question must start at the owner of `__change_events`, because any other broker would open a reader.
+    cluster.answer("/__change_events/stats", 403, json!({}));
+    let asked = cluster.broker_calls("shop/orders/active");
+    cli.expect_exit(4, &["plan", "--ask-brokers"]);
+    assert_eq!(cluster.broker_calls("shop/orders/active"), asked);
+
     // After a change of brokers the writer may be gone, and a question would load the topic.
     cluster.put("/loadbalance/brokers/another", b"{}");
-    let asked = cluster.broker_calls("shop/orders/active");
     let plan = cli.plan(&["--ask-brokers"]);
     assert_eq!(verdict(&plan, "persistent://shop/orders/active?subscription=billing"), ("skip", "consumers-unknown"));
     assert_eq!(cluster.broker_calls("shop/orders/active"), asked);

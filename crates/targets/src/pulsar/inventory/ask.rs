@@ -94,6 +94,10 @@ impl PulsarInventory {
         {
             return Ok(());
         }
+        // This finds the broker at which the question opens no further reader of `__change_events`.
+        if ask.admin().is_some() && scan.answered(Box::pin(self.prepare_once(ask, scan)).await).is_none() {
+            return Ok(());
+        }
         ask.record(std::slice::from_ref(topic)).await?;
         // Without an answer they stay unknown, and are kept.
         let mut reported = ask.standing(name).await;

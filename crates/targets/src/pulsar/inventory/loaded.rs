@@ -1,5 +1,6 @@
 //! Tells a loaded topic from one whose broker failed. Both have an open last ledger.
 
+use tokio::sync::OnceCell;
 use trimtab_events::{Evidence, LastLedger, Loaded};
 
 use super::{NamespaceScan, PulsarInventory};
@@ -12,22 +13,13 @@ impl PulsarInventory {
     pub(super) async fn read_loaded(&self, scan: &NamespaceScan, name: &TopicName, list_zxid: i64) -> Result<Loaded> {
         let lock = self.read_lock(scan, name, list_zxid).await?;
         let loaded = assemble::loaded(list_zxid, &lock, None);
-        // A scan that asks brokers can have replaced the lock by splitting the bundle itself.
-        let may_have_owner = lock.present().is_some() || self.ask_in(scan).is_some();
-        if loaded != Loaded::LeftOver || !may_have_owner {
+        if loaded != Loaded::LeftOver {
             return Ok(loaded);
         }
-        let loaded = self.loaded_after_split(name, list_zxid).await?;
-        if !matches!(loaded, Loaded::Unknown { .. }) {
-            return Ok(loaded);
-        }
-        // No topic stays loaded in a namespace without owners, or through a restart of all brokers.
-        if self.loads.is_woken(&scan.name).await
-            || list_zxid < *scan.oldest_broker.get_or_try_init(|| self.oldest_broker()).await?
-        {
-            return Ok(Loaded::LeftOver);
-        }
-        Ok(Box::pin(self.ask_loaded(scan, name)).await.unwrap_or(loaded))
+        Ok(match self.loaded_after_split(name, list_zxid, &scan.oldest_broker).await? {
+            unknown @ Loaded::Unknown { .. } => Box::pin(self.ask_loaded(scan, name)).await.unwrap_or(unknown),
+            loaded => loaded,
+        })
     }
 
     /// Whether the owner of `bundle` has a topic loaded. `None` if the metadata does not show that.
@@ -37,22 +29,22 @@ impl PulsarInventory {
         // Loading opens a ledger, except in these.
         let Some(list) = list.filter(|list| !list.terminated && !list.shadow) else { return Ok(None) };
         match self.last_ledger(&list.ledgers).await? {
-            LastLedger::Open => {}
-            LastLedger::Unknown { .. } => return Ok(None),
+            LastLedger::Open if self.stores.of("/namespace").orders_revisions() => {}
+            LastLedger::Open | LastLedger::Unknown { .. } => return Ok(None),
             LastLedger::Closed { .. } | LastLedger::Missing => return Ok(Some(false)),
         }
         let loaded = match assemble::loaded(stat.modified_zxid, &self.lock_of(name, bundle).await?, None) {
-            Loaded::LeftOver => self.loaded_after_split(name, stat.modified_zxid).await?,
+            Loaded::LeftOver => self.loaded_after_split(name, stat.modified_zxid, &OnceCell::new()).await?,
             loaded => loaded,
         };
         Ok(match loaded {
-            Loaded::Unknown { .. } => (stat.modified_zxid < self.oldest_broker().await?).then_some(false),
+            Loaded::Unknown { .. } => None,
             loaded => Some(loaded == Loaded::Yes),
         })
     }
 
-    /// Checks a topic that looks left over against the current bundles.
-    async fn loaded_after_split(&self, name: &TopicName, list_zxid: i64) -> Result<Loaded> {
+    /// Checks a topic that looks left over against the current bundles. A split can replace its lock during a scan.
+    async fn loaded_after_split(&self, name: &TopicName, list_zxid: i64, oldest: &OnceCell<i64>) -> Result<Loaded> {
         let node = self.stores.get(&format!("/admin/local-policies/{}", name.namespace)).await?;
         let Some((value, split_zxid)) = node.and_then(|(value, stat)| Some((value, assemble::split_zxid(&stat)?)))
         else {
@@ -62,7 +54,12 @@ impl PulsarInventory {
             Some(bundle) => self.lock_of(name, &bundle).await?,
             None => Evidence::Unknown("the namespace's bundle boundaries cannot be read".to_owned()),
         };
-        Ok(assemble::loaded(list_zxid, &lock, Some(split_zxid)))
+        let loaded = assemble::loaded(list_zxid, &lock, Some(split_zxid));
+        // No topic stays loaded in a namespace without owners, or through a restart of all brokers.
+        let was_closed = matches!(loaded, Loaded::Unknown { .. })
+            && (Some(list_zxid) < self.loads.idle_zxid(&name.namespace).await
+                || list_zxid < *oldest.get_or_try_init(|| self.oldest_broker()).await?);
+        Ok(if was_closed { Loaded::LeftOver } else { loaded })
     }
 
     async fn lock_of(&self, name: &TopicName, bundle: &str) -> Result<Evidence<i64>> {

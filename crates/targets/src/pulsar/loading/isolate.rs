@@ -38,8 +38,10 @@ impl Reader<'_> {
             return false;
         };
         let ask = async {
-            let brokers = admin.list_brokers().await;
-            Ok(brokers.map_or_else(|error| error.class() == Class::Transient, |all| all.len() > 1))
+            match admin.list_brokers().await {
+                Err(error) if error.class() != Class::Transient => Ok(false),
+                brokers => Ok(brokers?.len() > 1),
+            }
         };
         self.caches.has_several_brokers.get("", ask).await.unwrap_or(true)
     }

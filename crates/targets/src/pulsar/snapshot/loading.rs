@@ -45,14 +45,7 @@ impl Loading for Snapshot {
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<WakeFacts>>> {
         let facts = self.policies.lock().namespaces.get(name).map(|policies| {
             let namespace = Arc::new(assumed_facts(name, policies.clone(), &self.settings));
-            WakeFacts {
-                namespace,
-                is_awake: false,
-                can_release: true,
-                adds_reader: false,
-                preloads: None,
-                topics: None,
-            }
+            WakeFacts { namespace, is_awake: false, can_release: true, reader_risk: None, preloads: None, topics: None }
         });
         future::ok(facts).boxed()
     }
