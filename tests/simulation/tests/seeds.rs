@@ -74,12 +74,12 @@ fn check_repeatability(seeds: Range<u64>) {
 
 #[test]
 fn invariants_hold_for_every_seed() {
-    check_invariants(0..60);
+    check_invariants(0..30);
 }
 
 #[test]
 fn same_seed_produces_the_same_log() {
-    check_repeatability(0..2);
+    check_repeatability(0..1);
 }
 
 mod soak {

@@ -1,6 +1,8 @@
 //! Runs 3 scanners, 2 deciders and 3 executors over NATS for four targets. Half of them are killed during the work and
 //! stay down until it is done. The same ledgers are freed as by a single process.
 
+mod before_unload;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
