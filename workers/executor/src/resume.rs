@@ -1,9 +1,12 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use tokio_util::sync::CancellationToken;
-use trimtab_events::{Candidate, Loaded, Outcome, Status, Verdict};
+use trimtab_events::internal::load::ReaderRisk;
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Loaded, Outcome, Status, Verdict};
 use trimtab_policy::internal::Circumstances;
+use trimtab_policy::internal::load::is_held;
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::internal::wakes::Access;
 use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Permit};
 
@@ -12,6 +15,7 @@ use crate::executor::Executor;
 use crate::last_check::LoadCheck;
 use crate::load::TopicFacts;
 use crate::records::StoredIntent;
+use crate::revalidate::with_protections;
 use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
@@ -35,6 +39,24 @@ impl Executor {
         Ok(open.len())
     }
 
+    /// Accepts a second reader of `__change_events` if the action's own topic is protected. That reader does harm only
+    /// at a failover, whereas a broker applies its policies to a loaded topic within minutes.
+    async fn enter_for_clean_up(
+        &self,
+        decision: &Decision,
+        topic: Option<&LedgerCandidate>,
+    ) -> Result<Option<Access>, Failure> {
+        let Some(mut access) = self.enter_namespace(decision).await? else { return Ok(None) };
+        let loaded_by_action = topic.filter(|topic| topic.loaded != Loaded::Yes && decision.verdict != Verdict::Mark);
+        if let (Some(topic), Some(ReaderRisk::Proxy)) = (loaded_by_action, &access.facts.reader_risk) {
+            let policy = with_protections(&self.parts.policy, &self.parts.activity).await?;
+            if is_held(topic, &policy, &self.context(decision)) {
+                (access.facts.reader_risk, access.refusal) = (None, None);
+            }
+        }
+        Ok(Some(access))
+    }
+
     /// Derives the outcome of one interrupted action from the target's current metadata.
     pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
@@ -46,7 +68,7 @@ impl Executor {
             return Ok(outcome);
         };
         let decision = decision.ok_or_else(missing)?;
-        let access = self.enter_namespace(&decision).await?;
+        let access = self.enter_for_clean_up(&decision, topic.as_ref()).await?;
         let refusal =
             access.as_ref().filter(|access| !access.facts.allows_reads()).and_then(|access| access.refusal.as_ref());
         let reads_wake = self.parts.inventory.loading().is_some_and(|loading| loading.address().is_some());

@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    async fn broker(self) -> Result<Option<Arc<BrokerSettings>>> {
+    pub(super) async fn broker(self) -> Result<Option<Arc<BrokerSettings>>> {
         match (self.metadata, self.admin) {
             (Metadata::Brokers(brokers), _) => brokers.broker_settings().await,
             (Metadata::Store(_), None) => Ok(None),
@@ -263,6 +263,7 @@ impl<'a> Reader<'a> {
             // The bundle has an owner, so this only finds it.
             reader_risk = match admin.assign_bundle(change_events).await {
                 Ok(()) => admin.has_unreachable_sole_reader(name).then_some(ReaderRisk::Proxy),
+                Err(error) if error.class() == Class::Transient => return Err(error),
                 Err(error) => Some(ReaderRisk::OwnerUnknown(error.to_string())),
             };
         }
@@ -346,12 +347,18 @@ impl<'a> Reader<'a> {
             self.caches.woken.lock().await.remove(namespace);
             return;
         }
-        // The list of brokers has changed after any crash that left a ledger open. An error leaves such a topic unknown.
-        let brokers = match self.metadata {
-            Metadata::Store(store) => store.stores().stat("/loadbalance/brokers").await.ok().flatten(),
-            Metadata::Brokers(_) => None,
-        };
-        self.caches.woken.lock().await.insert(namespace.to_owned(), brokers.map(|stat| stat.children_zxid));
+        let idle_zxid = self.read_idle_zxid(namespace).await;
+        let mut woken = self.caches.woken.lock().await;
+        let known = woken.entry(namespace.to_owned()).or_default();
+        *known = idle_zxid.max(*known);
+    }
+
+    /// The last change of the list of brokers, which follows any crash that left a ledger open.
+    async fn read_idle_zxid(self, namespace: &str) -> Option<i64> {
+        let Metadata::Store(store) = self.metadata else { return None };
+        let brokers = store.stores().stat("/loadbalance/brokers").await.ok()??;
+        // A client may have woken the namespace since the caller saw it idle.
+        store.stores().owned_bundles(namespace).await.ok()?.is_empty().then_some(brokers.children_zxid)
     }
 
     async fn forget(self, namespace: &str) {

@@ -141,6 +141,11 @@ impl Cluster {
         self.put(&ledger_path(id), &metadata);
     }
 
+    /// Opens a ledger, as loading its topic does.
+    pub(crate) fn open_ledger(&self, id: i64) {
+        self.put(&ledger_path(id), &formats::ledger(LedgerState::Open, &["bookie:3181".to_owned()], None, &[]));
+    }
+
     /// Creates a ledger that belongs to `topic` but is not listed by it. Ids must count up from 0.
     pub(crate) fn seed_orphan(&self, topic: &str, id: i64) {
         // BookKeeper changes the children of this node twice for each id that it allocates.
@@ -167,6 +172,10 @@ impl Cluster {
 
     pub(crate) fn put(&self, node: &str, value: &[u8]) {
         self.nodes.put(node, value).unwrap();
+    }
+
+    pub(crate) fn delete(&self, node: &str) {
+        self.nodes.delete(node).unwrap();
     }
 
     pub(crate) fn get(&self, node: &str) -> Vec<u8> {

@@ -1,5 +1,6 @@
 //! Which namespaces a command wakes, and that it releases them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use trimtab_tests::trimtab;
 use wiremock::{Request, ResponseTemplate};
 
 use super::fixture::{edit_topic, start, subject, topic};
-use crate::protections::cli::{ANY_SHARE, actions, verdict};
+use crate::protections::cli::{ANY_SHARE, Cli, actions, verdict};
 
 const NO_SHADOWS: &str = "assume_no_shadow_topics = true";
 
@@ -208,17 +209,52 @@ fn refusal_names_the_failed_request_for_the_owner() {
     assert_eq!(broker.paths("orders/t0"), [""; 0]);
 }
 
-#[test]
-fn interrupted_action_of_a_tenant_admin_adds_no_second_reader() {
-    let (broker, cli) = start(1);
-    serve_a_tenant_admin(&broker);
-    serve_from_two_brokers(&broker, false, 1);
+/// Kills a tenant admin's action behind a proxy, after it has loaded topic 0.
+fn interrupt_a_tenant_admin(broker: &MockBroker, cli: &Cli, readers: usize) -> impl Sized {
+    serve_a_tenant_admin(broker);
+    serve_from_two_brokers(broker, false, readers);
     let proxy = Proxy::plain(&broker.address()).unwrap();
     cli.configure(&format!("[pulsar]\nmetadata = 'http://{}'\n{ANY_SHARE}", proxy.address()));
     let held = proxy.hold_request(&["t0/trim"]);
     let run = trimtab::start("run", &cli.state(), &["run", "--apply", "--config", &cli.config_file()], &[]).unwrap();
-    let _held = held.wait();
+    let held = held.wait();
     drop(run);
+    edit_topic(broker, 0, |topic| topic.is_loaded = true);
+    (proxy, held)
+}
+
+#[test]
+fn interrupted_action_unloads_its_topic_under_a_newer_hold() {
+    let (broker, cli) = start(1);
+    let _proxy = interrupt_a_tenant_admin(&broker, &cli, 1);
+    cli.protect(&topic(0));
+    cli.run(&["run", "--apply"]);
+    edit_topic(&broker, 0, |topic| assert!(!topic.is_loaded));
+    assert_eq!(broker.paths("/trim"), [""; 0]);
+}
+
+#[test]
+fn interrupted_action_stays_open_while_the_owner_does_not_answer() {
+    let (broker, cli) = start(1);
+    let is_down = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_down);
+    let fails = move |request: &Request| request.url.path().ends_with("_events/stats") && flag.load(Ordering::SeqCst);
+    broker.intercept(fails, u64::MAX, ResponseTemplate::new(503));
+    let _proxy = interrupt_a_tenant_admin(&broker, &cli, 2);
+    broker.seed_topic(&topic(1), 4);
+    cli.protect(&topic(1));
+    is_down.store(true, Ordering::SeqCst);
+    assert_ne!(cli.run(&["run", "--apply"]).code, 0);
+    is_down.store(false, Ordering::SeqCst);
+    cli.protect(&topic(0));
+    cli.run(&["run", "--apply"]);
+    edit_topic(&broker, 0, |topic| assert!(!topic.is_loaded));
+}
+
+#[test]
+fn interrupted_action_of_a_tenant_admin_adds_no_second_reader() {
+    let (broker, cli) = start(1);
+    let _proxy = interrupt_a_tenant_admin(&broker, &cli, 1);
     broker.seed_topic(&topic(1), 4);
     cli.protect(&topic(1));
     let before = broker.paths("orders/t0");

@@ -1,7 +1,7 @@
 //! Questions of `--ask-brokers` that fail, and answers that stop a move.
 
 use serde_json::json;
-use trimtab_tests::formats::{self, LedgerState, ledger_path};
+use trimtab_tests::formats::topic_node;
 
 use super::{BACKLOG, seed};
 use crate::protections::cli::{outcome, verdict};
@@ -35,22 +35,24 @@ fn loaded_topic_is_asked_under_the_extensible_load_manager(zookeeper: &ZooKeeper
     cluster.register_broker();
     let first = cluster.seed_topic("shop/orders/active", 4);
     cluster.set_cursor("shop/orders/active", first, -1);
-    cluster.put(&ledger_path(first + 3), &formats::ledger(LedgerState::Open, &["bookie:3181".to_owned()], None, &[]));
+    cluster.open_ledger(first + 3);
 
     cluster.answer("/active/stats", 401, json!({}));
     let failed = cli.expect_exit(4, &["plan", "--ask-brokers"]);
     assert!(failed.out.contains("401"), "{failed:?}");
 
-    // The question must start at the owner of `__change_events`, because any other broker would open a reader.
-    cluster.answer("/__change_events/stats", 403, json!({}));
-    let asked = cluster.broker_calls("shop/orders/active");
-    cli.expect_exit(4, &["plan", "--ask-brokers"]);
-    assert_eq!(cluster.broker_calls("shop/orders/active"), asked);
-
     // After a change of brokers the writer may be gone, and a question would load the topic.
+    let asked = cluster.broker_calls("shop/orders/active");
     cluster.put("/loadbalance/brokers/another", b"{}");
     let plan = cli.plan(&["--ask-brokers"]);
     assert_eq!(verdict(&plan, "persistent://shop/orders/active?subscription=billing"), ("skip", "consumers-unknown"));
+    assert_eq!(cluster.broker_calls("shop/orders/active"), asked);
+
+    // The question must start at the owner of `__change_events`, because any other broker would open a reader.
+    let node = topic_node("shop/orders/active");
+    cluster.put(&node, &cluster.get(&node));
+    cluster.answer("/__change_events/stats", 403, json!({}));
+    cli.expect_exit(4, &["plan", "--ask-brokers"]);
     assert_eq!(cluster.broker_calls("shop/orders/active"), asked);
 }
 

@@ -7,7 +7,6 @@ use serde_json::json;
 use trimtab_events::{Candidate, LedgerCandidate, Loaded, Scope};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
 use trimtab_targets::{Connection, Inventory, Item, RateLimiter, Reads, Zk, ZkOptions};
-use trimtab_tests::formats::{self, LedgerState, ledger_path};
 
 use crate::protections::pulsar::{Cluster, ZooKeeper};
 
@@ -15,7 +14,7 @@ const LOCAL_POLICIES: &str = "/admin/local-policies/shop/orders";
 
 fn load(cluster: &mut Cluster, topic: &str) {
     let ledger = cluster.seed_topic(topic, 1);
-    cluster.put(&ledger_path(ledger), &formats::ledger(LedgerState::Open, &["bookie:3181".to_owned()], None, &[]));
+    cluster.open_ledger(ledger);
 }
 
 fn split(cluster: &Cluster) {
@@ -39,8 +38,12 @@ fn split_during_a_scan_hides_no_topic_that_was_loaded_since_the_wake() {
     let zk = runtime.block_on(Zk::connect(connection, ZkOptions::default(), Arc::new(pace))).unwrap();
     let inventory = PulsarInventory::new(zk, Settings::default(), None);
     runtime.block_on(inventory.loading().unwrap().set_woken("shop/orders", true));
+    cluster.put("/namespace/shop/orders/0x00000000_0xffffffff", b"{}");
     load(&mut cluster, "shop/orders/used");
     cluster.put("/loadbalance/brokers/added", b"{}");
+    // A second caller still has the namespace cached as idle.
+    runtime.block_on(inventory.loading().unwrap().set_woken("shop/orders", true));
+    cluster.delete("/namespace/shop/orders/0x00000000_0xffffffff");
 
     let once = Once::new();
     let reads = |_: &LedgerCandidate| {

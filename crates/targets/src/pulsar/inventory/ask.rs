@@ -154,11 +154,8 @@ impl PulsarInventory {
     async fn prepare_questions(&self, ask: &dyn AskBrokers, scan: &NamespaceScan) -> Result<bool> {
         let namespace = &scan.name;
         self.discover_brokers(ask).await?;
-        let broker = match ask.admin() {
-            Some(admin) => admin.runtime_settings(None).await.ok(),
-            None => None,
-        };
-        let system = SystemBundles::new(self.stores(), namespace, broker.as_ref());
+        let broker = self.reader().broker().await?;
+        let system = SystemBundles::new(self.stores(), namespace, broker.as_deref());
         let partitions = system.change_events_without_preloading().await?;
         for partition in &partitions {
             match ask.admin() {
