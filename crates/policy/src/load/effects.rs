@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::load::{DEDUP_CURSOR, LoadEffects, LoadFacts};
+use trimtab_events::internal::load::{Basis, DEDUP_CURSOR, LoadEffects, LoadFacts};
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
 use super::causes::{self, Cause};
@@ -101,7 +101,11 @@ impl Prediction<'_> {
                 && ((deletes && kept.is_everything())
                     || backlog[..touched].iter().any(|one| kept.bytes > 0 || !self.is_older(one, kept.age_s)))
             {
-                return Err(exposed(kept.threat(cause, Some(&cursor.name))));
+                let (verdict, mut why) = exposed(kept.threat(cause, Some(&cursor.name)));
+                if cause == Cause::SubscriptionExpiration && self.facts.namespace.basis == Basis::Assumed {
+                    why.says += ", or plan with --ask-brokers if the brokers are older than 5.0";
+                }
+                return Err((verdict, why));
             }
             if cause == Cause::UnknownSettings {
                 continue;

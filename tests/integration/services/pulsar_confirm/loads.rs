@@ -32,7 +32,9 @@ fn hold_after_the_plan_stops_a_load_that_could_reach_it() {
         cli.protect(&format!("{BACKLOG}?subscription=billing"));
         let applied = cli.apply(&[]);
         assert_eq!([outcome(&applied, BACKLOG), outcome(&applied, CONSUMED)], ["skipped/protected", "done"]);
-        assert_eq!((verdict(&cli.plan(&[]), BACKLOG), cluster.ledger_count(TOPIC)), (("keep", "protected"), 4));
+        let plan = cli.plan(&[]);
+        assert_eq!((verdict(&plan, BACKLOG), cluster.ledger_count(TOPIC)), (("keep", "protected"), 4));
+        assert_eq!(plan.to_string().contains("older than 5.0"), number == 1, "{plan}");
     }
 }
 

@@ -10,8 +10,9 @@ pub fn is_unsafe_to_load(case: &Case, topic: &TopicCase, source: Twin, version: 
     let hold_is_exposed = match topic.hold {
         Some(Hold::Backlog("consumed")) => may_apply(case, topic, Policy::Inactivity(true)),
         Some(Hold::Backlog("behind")) => {
-            may_lose_backlog(case, topic)
-                || version >= Version::V5_0 && may_apply(case, topic, Policy::Expiration(true))
+            // The metadata does not show the release.
+            let may_be_5_0 = version >= Version::V5_0 || source == Twin::Metadata;
+            may_lose_backlog(case, topic) || may_be_5_0 && may_apply(case, topic, Policy::Expiration(true))
         }
         Some(Hold::Backlog(_)) => may_lose_backlog(case, topic) || case.replication == Some(Replication::Removed),
         // Such a rule allows a load that deletes no message.
