@@ -1,7 +1,7 @@
 //! Pulsar's metadata stores and what is read from them.
 
 use serde_json::{Value, json};
-use trimtab_tests::formats::{self, LedgerState, ledger_path};
+use trimtab_tests::formats::ledger_path;
 use trimtab_tests::trimtab::run;
 
 use crate::protections::cli::{Cli, Store, actions, outcome, verdict};
@@ -148,8 +148,7 @@ fn open_ledger_older_than_every_broker_has_no_writer(zookeeper: &ZooKeeper) {
     let crashed = cluster.seed_topic("shop/orders/crashed", 4);
     cluster.register_broker();
     for first in [crashed, cluster.seed_topic("shop/orders/running", 4)] {
-        cluster
-            .put(&ledger_path(first + 3), &formats::ledger(LedgerState::Open, &["bookie:3181".to_owned()], None, &[]));
+        cluster.open_ledger(first + 3);
     }
     let planned = |topic| actions(&cli.plan(&["--topic", topic])).len();
     assert_eq!((planned("shop/orders/crashed"), planned("shop/orders/running")), (1, 0));
