@@ -1,10 +1,10 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use tokio_util::sync::CancellationToken;
-use trimtab_events::internal::load::ReaderRisk;
+use trimtab_events::internal::load::{LoadFacts, ReaderRisk};
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Loaded, Outcome, Status, Verdict};
 use trimtab_policy::internal::Circumstances;
-use trimtab_policy::internal::load::is_held;
+use trimtab_policy::internal::load::threats;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::internal::wakes::Access;
 use trimtab_target_api::internal::last_check::LastCheck;
@@ -39,7 +39,7 @@ impl Executor {
         Ok(open.len())
     }
 
-    /// Accepts a second reader of `__change_events` if the action's own topic is protected. That reader does harm only
+    /// Accepts a second reader of `__change_events` if the action's own topic has kept data. That reader does harm only
     /// at a failover, whereas a broker applies its policies to a loaded topic within minutes.
     async fn enter_for_clean_up(
         &self,
@@ -50,7 +50,8 @@ impl Executor {
         let loaded_by_action = topic.filter(|topic| topic.loaded != Loaded::Yes && decision.verdict != Verdict::Mark);
         if let (Some(topic), Some(ReaderRisk::Proxy)) = (loaded_by_action, &access.facts.reader_risk) {
             let policy = with_protections(&self.parts.policy, &self.parts.activity).await?;
-            if is_held(topic, &policy, &self.context(decision)) {
+            let facts = LoadFacts { namespace: access.facts.namespace.clone(), own: None };
+            if !threats(topic, &facts, &policy, &self.context(decision)).is_empty() {
                 (access.facts.reader_risk, access.refusal) = (None, None);
             }
         }

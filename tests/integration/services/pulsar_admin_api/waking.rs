@@ -224,13 +224,20 @@ fn interrupt_a_tenant_admin(broker: &MockBroker, cli: &Cli, readers: usize) -> i
 }
 
 #[test]
-fn interrupted_action_unloads_its_topic_under_a_newer_hold() {
-    let (broker, cli) = start(1);
-    let _proxy = interrupt_a_tenant_admin(&broker, &cli, 1);
-    cli.protect(&topic(0));
-    cli.run(&["run", "--apply"]);
-    edit_topic(&broker, 0, |topic| assert!(!topic.is_loaded));
-    assert_eq!(broker.paths("/trim"), [""; 0]);
+fn interrupted_action_unloads_its_topic_under_a_newer_hold_or_rule() {
+    for is_rule in [false, true] {
+        let (broker, cli) = start(1);
+        let _proxy = interrupt_a_tenant_admin(&broker, &cli, 1);
+        if is_rule {
+            let rule = "\n[[rules]]\nmatch = ['shop/orders/t0']\naction = 'keep'";
+            std::fs::write(cli.config_file(), std::fs::read_to_string(cli.config_file()).unwrap() + rule).unwrap();
+        } else {
+            cli.protect(&topic(0));
+        }
+        let resumed = cli.run(&["run", "--apply"]);
+        edit_topic(&broker, 0, |topic| assert!(!topic.is_loaded, "rule: {is_rule}, {resumed:?}"));
+        assert_eq!(broker.paths("/trim"), [""; 0]);
+    }
 }
 
 #[test]
