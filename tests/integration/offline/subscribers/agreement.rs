@@ -204,7 +204,13 @@ async fn run(target: &Arc<Target>, policy: &Policy, store: &Arc<MemoryStore>) ->
 fn releases_no_more(after: &Decision, before: &Decision) -> bool {
     match (&after.consume, &before.consume) {
         (Some(less), Some(more)) => after.verdict == before.verdict && less.to <= more.to,
-        _ => before.ledgers.starts_with(&after.ledgers) && after.expire.iter().all(|one| before.expire.contains(one)),
+        _ => {
+            // A longer TTL expires fewer messages.
+            let is_covered = |one: &trimtab_events::Expire| {
+                before.expire.iter().any(|old| old.subscription == one.subscription && old.ttl_s <= one.ttl_s)
+            };
+            before.ledgers.starts_with(&after.ledgers) && after.expire.iter().all(is_covered)
+        }
     }
 }
 
