@@ -2,6 +2,7 @@
 //! metadata store, but shows less than [`super::PulsarInventory`] does.
 
 mod doctor;
+mod identity;
 mod last_ledger;
 pub(super) mod namespace;
 pub(super) mod stored;
@@ -226,13 +227,8 @@ impl Inventory for BrokerInventory {
         self.matches.of(scope)
     }
 
-    /// The API has no cluster id, and cluster names such as `standalone` repeat.
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        async move {
-            self.admin.check_is_broker().await?;
-            Ok(trimtab_target_api::internal::identity_of_urls(self.admin.configured()))
-        }
-        .boxed()
+        self.read_identity().boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
