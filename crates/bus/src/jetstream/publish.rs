@@ -17,11 +17,11 @@ use crate::{BusError, Published, Result, Role};
 
 /// "maximum messages exceeded", "maximum bytes exceeded" and "maximum messages per subject exceeded" share this code.
 const STORE_FAILED: u64 = 10_077;
-/// The subject's last sequence is not the expected one. A replicated stream returns the second code while the
-/// conflicting message is still being replicated.
-const WRONG_SEQUENCE: [u64; 2] = [10_071, 10_164];
-/// An earlier message with the same id is still being replicated, or the stream's inbound queue is full.
-const BUSY: [u64; 2] = [10_158, 10_167];
+/// The subject's last sequence is not the expected one.
+const WRONG_SEQUENCE: u64 = 10_071;
+/// A message with the same id or subject is still being replicated, which can be an earlier attempt of this write. Or
+/// the stream's inbound queue is full.
+const BUSY: [u64; 3] = [10_158, 10_164, 10_167];
 
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 const LONGEST_DELAY: Duration = Duration::from_secs(2);
@@ -231,7 +231,7 @@ fn parse_ack(payload: &[u8]) -> Attempt {
 
 fn classify_error(ack: &ApiError) -> Attempt {
     let (code, text) = (ack.error_code().0, ack.to_string());
-    if WRONG_SEQUENCE.contains(&code) {
+    if code == WRONG_SEQUENCE {
         Attempt::WrongSequence
     } else if code == STORE_FAILED && text.contains("per subject exceeded") {
         // The key is already queued. A full stream also returns this error for a key that it holds.
@@ -323,5 +323,14 @@ mod tests {
         assert!(matches!(parse(409, 10_158, "duplicate message id is in process"), Attempt::Transient(_)));
         assert!(matches!(parse(429, 10_167, "too many requests"), Attempt::Transient(_)));
         assert!(matches!(parse(400, 10_054, "message size exceeds maximum allowed"), Attempt::Permanent(_)));
+    }
+
+    #[test]
+    fn write_in_flight_is_no_conflict() {
+        let classify = |code: u64| {
+            classify_error(&serde_json::from_value(serde_json::json!({ "code": 400, "err_code": code })).unwrap())
+        };
+        assert!(matches!(classify(10_164), Attempt::Transient(_)));
+        assert!(matches!(classify(10_071), Attempt::WrongSequence));
     }
 }
