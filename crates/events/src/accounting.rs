@@ -25,6 +25,10 @@ pub struct Accounting {
     pub not_evaluated_bytes: u64,
     /// Topics whose last ledger is in no total, because it is open or was not read.
     pub unmeasured_ledgers: u64,
+    /// The unmeasured ledgers that the proposed actions may also free.
+    pub possibly_freed_ledgers: u64,
+    /// The part of `retained_bytes` that is in the open ledgers of loaded topics.
+    pub open_ledger_bytes: u64,
     /// Unloaded topics with retained data that were evaluated with their namespace's retention, because a broker may
     /// hold newer topic policies.
     pub assumed_policies: u64,
@@ -61,6 +65,8 @@ impl Accounting {
         add(&mut self.held_bytes, other.held_bytes);
         add(&mut self.not_evaluated_bytes, other.not_evaluated_bytes);
         add(&mut self.unmeasured_ledgers, other.unmeasured_ledgers);
+        add(&mut self.possibly_freed_ledgers, other.possibly_freed_ledgers);
+        add(&mut self.open_ledger_bytes, other.open_ledger_bytes);
         add(&mut self.assumed_policies, other.assumed_policies);
         for (code, bytes) in &other.retained_past_retention {
             add(self.retained_past_retention.entry(code.clone()).or_default(), *bytes);

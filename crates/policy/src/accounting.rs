@@ -1,5 +1,6 @@
 //! Assigns every scanned byte to one part of an [`Accounting`].
 
+use trimtab_events::internal::load::{LastSize, LoadEffects};
 use trimtab_events::{
     Accounting, Candidate, Decision, LastLedger, LedgerCandidate, Loaded, Log, TopicClass, TopicState,
     subscriber_subject,
@@ -94,10 +95,35 @@ fn account_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> A
     let is_assumed = topic.policies.present().is_some_and(|policies| policies.topic_level_unknown.is_some());
     let is_managed = topic.class != TopicClass::User || topic.loaded == Loaded::Yes;
     part.assumed_policies = u64::from(is_assumed && !is_managed && part.retained_bytes > 0);
-    let unlisted = topic.ledgers.present().and_then(|list| list.last()).is_some_and(|last| last.closed_ms <= 0);
-    part.unmeasured_ledgers =
-        u64::from(unlisted && matches!(topic.last, LastLedger::Open | LastLedger::Unknown { .. }));
+    part.unmeasured_ledgers = u64::from(is_unmeasured(topic));
+    let last_id = topic.ledgers.present().and_then(|list| list.last()).map(|last| last.id);
+    if LoadEffects::of(&decision.reasons).through_ledger == last_id {
+        part.possibly_freed_ledgers = part.unmeasured_ledgers;
+    }
     part
+}
+
+/// Whether the size of a topic's last ledger is neither listed nor known from BookKeeper.
+pub fn is_unmeasured(topic: &LedgerCandidate) -> bool {
+    let unlisted = topic.ledgers.present().and_then(|list| list.last()).is_some_and(|last| last.closed_ms <= 0);
+    unlisted && matches!(topic.last, LastLedger::Open | LastLedger::Unknown { .. })
+}
+
+/// Adds the size of a last ledger that [`account`] has counted as unmeasured.
+pub fn account_last_ledger(total: &mut Accounting, decision: &Decision, size: LastSize) {
+    let (LastSize::Closed(bytes) | LastSize::Open(bytes)) = size;
+    let mut part = Accounting::default();
+    part.scanned_bytes = bytes;
+    let doubt = not_evaluated(&decision.reasons).and_then(|(why, _)| total.not_evaluated.get_mut(&*why.rule));
+    match (size, doubt) {
+        (LastSize::Open(_), _) => (part.retained_bytes, part.open_ledger_bytes) = (bytes, bytes),
+        (LastSize::Closed(_), None) => part.retained_bytes = bytes,
+        (LastSize::Closed(_), Some(entry)) => {
+            (part.not_evaluated_bytes, entry.bytes) = (bytes, entry.bytes.saturating_add(bytes))
+        }
+    }
+    total.merge(&part);
+    take(&mut total.unmeasured_ledgers, 1);
 }
 
 /// Moving subscribers frees bytes that were already counted with their topic, mostly as held.

@@ -1,5 +1,7 @@
 //! Decides whether to trim a Pulsar topic.
 
+mod unknown_last;
+
 use std::borrow::Cow;
 
 use trimtab_events::internal::v1::{Gap, HasGap};
@@ -145,8 +147,8 @@ fn evaluate(
     if let Some(ruled) = evaluate_segment(topic, context.now_ms) {
         return Err(ruled);
     }
-    if topic.last.is_omitted() {
-        return evaluate_without_last_ledger(topic, policy, context, found);
+    if unknown_last::applies(topic) {
+        return unknown_last::evaluate(topic, policy, context, found);
     }
     let (policies, list) = exclude::readable(topic)?;
     if let Some(reason) = policy.protected(context.target, topic, context.now_ms) {
@@ -194,30 +196,6 @@ fn evaluate(
     Ok(verdict)
 }
 
-/// Decides only if the action is the same for every state of the last ledger.
-fn evaluate_without_last_ledger(
-    topic: &LedgerCandidate,
-    policy: &Policy,
-    context: &Context<'_>,
-    found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
-    let assuming = |last| {
-        let mut found = Findings::default();
-        (evaluate(&LedgerCandidate { last, ..topic.clone() }, policy, context, &mut found), found)
-    };
-    let action = |(result, found): &(Result<Verdict, exclude::Ruled>, Findings)| {
-        result.as_ref().ok().filter(|verdict| verdict.acts()).map(|verdict| (*verdict, found.ledgers.clone()))
-    };
-    let open = assuming(LastLedger::Open);
-    let [empty, large] = gaps::extreme_last_ledgers(topic).map(assuming);
-    if action(&empty) != action(&open) || action(&large) != action(&open) {
-        return Err(gaps::omitted_last_ledger());
-    }
-    // Loading removes the last ledger if it turns out to be empty.
-    *found = Findings { dropped: empty.1.dropped, ..open.1 };
-    open.0
-}
-
 fn unknown(message: impl Into<String>) -> exclude::Ruled {
     (Verdict::Skip, reason(UNKNOWN, message))
 }
@@ -260,8 +238,10 @@ fn evaluate_broker_rules(
     let slow = slowest(inputs, cursors, None)?;
     let now = inputs.freed(slow);
     let ttl = expiry_ttl(inputs.topic, rule);
-    if let Some(shortest) = ttl.into_iter().chain(broker_ttl(inputs.topic)).min().filter(|_| now.len() < due.len()) {
-        inputs.require_close_time(&due, shortest)?;
+    let shortest = ttl.into_iter().chain(broker_ttl(inputs.topic)).min().filter(|_| now.len() < due.len());
+    let has_close_time = shortest.map_or(Ok(()), |shortest| inputs.require_close_time(&due, shortest));
+    if unknown_last::keeps_data(inputs.topic, rule) {
+        has_close_time.clone()?;
     }
     let pinned = pin_cursors(inputs.topic, policy, context);
     let after_expiry = match ttl {
@@ -302,6 +282,7 @@ fn evaluate_broker_rules(
         found.add_reason(policies, "retention", || message.to_owned());
         return Ok(Verdict::Trim);
     }
+    has_close_time?;
     // Name the protection if it is what prevents expiry.
     if !found.unpinned.is_empty() {
         let holds = policy.topic_holds(context.target, inputs.topic, context.now_ms);
@@ -361,11 +342,10 @@ fn evaluate_nothing_due(
         require_known_ledgers(inputs)?;
     }
     if let [only] = inputs.after.ledgers.as_slice() {
-        if inputs.retention.minutes >= 0 && !inputs.topic.terminated {
-            inputs.require_close_time(&[only.id], inputs.retention.minutes.saturating_mul(60))?;
-        }
-        let old =
-            cursors::old_enough(only.really_closed_ms, inputs.retention.minutes.saturating_mul(60), inputs.now_ms);
+        // Starting the clock deletes nothing, so it is enough that the ledger may be old.
+        let limit_s = inputs.retention.minutes.saturating_mul(60);
+        let old = cursors::old_enough(only.really_closed_ms, limit_s, inputs.now_ms)
+            || inputs.require_close_time(&[only.id], limit_s).is_err();
         if only.last && !only.open && inputs.retention.minutes >= 0 && old && !inputs.topic.terminated {
             require_known_ledgers(inputs)?;
             let slow = slowest(inputs, cursors_of(inputs.topic)?, None)?;

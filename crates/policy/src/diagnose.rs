@@ -1,5 +1,6 @@
 //! Finds what holds the data of topics that trimtab does not trim: loaded topics, system topics and segments.
 
+use trimtab_events::internal::load::Acknowledgements;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
     Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass, Verdict,
@@ -63,7 +64,12 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
     let next_step = match cursor.kind {
         _ if cursor.lower_bound => "that is its last stored position, and its consumer may be further ahead",
         CursorKind::Dedup => {
-            "if deduplication is disabled, the cursor is left over, and a scan with --ask-brokers proposes the trim"
+            "the broker moves it at its next snapshot, once clients use the topic; if deduplication is disabled, the \
+             cursor is left over, which a scan sees unless it reads only ZooKeeper, without --ask-brokers"
+        }
+        CursorKind::Subscription if cursor.detail.as_ref().is_some_and(|detail| detail.replicated) => {
+            "it is replicated and may be in use in another cluster, so no rule moves it; if no cluster uses it, run \
+             `pulsar-admin topics unsubscribe`, but only while clients use the topic"
         }
         CursorKind::Subscription if cursor.has_delayed_messages() && !cursor.are_delayed_messages_unknown() => {
             "it has pending delayed messages"
@@ -72,6 +78,10 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
             "if the subscription is abandoned, a rule with stale_after can move it"
         }
         CursorKind::Subscription => "if the subscription is abandoned, delete it with pulsar-admin",
+        CursorKind::Replicator if matches!(topic.loaded, Loaded::No | Loaded::LeftOver) => {
+            "the backlog waits for the topic to be loaded, because only a loaded topic replicates; it is sent when a \
+             client next uses the topic, unless a TTL expires it first"
+        }
         CursorKind::Replicator => "check the replication to that cluster",
         CursorKind::Compaction => "the next compaction moves it",
         CursorKind::Transaction | CursorKind::System => "trimtab never moves a system cursor",
@@ -79,6 +89,29 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
     let due = format!("{} {}", count(ledgers, "ledger"), if ledgers == 1 { "is" } else { "are" });
     let Holder { cursor, position, .. } = holder;
     format!("{due} past retention, but cursor {cursor:?} has only acknowledged up to {position}; {next_step}")
+}
+
+/// Explains the bytes in a loaded topic's last ledger.
+pub fn describe_open_ledger(bytes: u64) -> Reason {
+    let says = format!(
+        "{bytes} bytes are in the open ledger, which no trim frees; the broker closes it after \
+         managedLedgerMaxLedgerRolloverTimeMinutes (4 hours by default), or when the topic is unloaded"
+    );
+    Reason { inputs: [("bytes".into(), bytes.to_string().into())].into(), ..reason("open-ledger", says) }
+}
+
+/// Explains a subscription that has acknowledged entries after unacknowledged ones.
+pub fn describe_skipped_entries(
+    cursor: &str,
+    Acknowledgements { first, skipped, acknowledged }: Acknowledgements,
+) -> Reason {
+    let entries = if skipped == 1 { "entry at" } else { "entries from" };
+    let says = format!(
+        "{cursor:?} has {skipped} unacknowledged {entries} {first}, and the broker keeps all later data, including \
+         {acknowledged} acknowledged entries; have its consumer acknowledge them, or give it a dead letter policy"
+    );
+    let inputs = [("first", first.to_string()), ("entries", skipped.to_string())];
+    Reason { inputs: inputs.map(|(name, value)| (name.into(), value.into())).into(), ..reason("unacknowledged", says) }
 }
 
 /// The verdict for a segment. `None` for other topics, and if its retention is unknown.

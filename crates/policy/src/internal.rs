@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::Policy;
+pub use crate::accounting::{account_last_ledger, is_unmeasured};
 pub use crate::consent::{Consent, LoadSettings};
+pub use crate::diagnose::{describe_open_ledger, describe_skipped_entries};
 pub use crate::unplanned::{Change, Circumstances, Comparison, compare_topic};
 
 /// Makes a full scan warn of each topic in a topic policies file that it did not see. The hash does not change.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{LedgerCandidate, Reason, Retention};
+use crate::{LedgerCandidate, Position, Reason, Retention};
 
 /// The reason code that carries [`LoadEffects`] in a decision.
 pub const LOAD_EFFECTS: &str = "load-effects";
@@ -187,6 +187,26 @@ pub struct LoadFacts {
     pub namespace: Arc<NamespaceFacts>,
     /// `None` if the topic may have policies that were not read.
     pub own: Option<OwnPolicies>,
+}
+
+/// The size of a topic's last ledger in bytes, for one replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastSize {
+    /// The topic is not loaded.
+    Closed(u64),
+    /// A broker is writing the ledger.
+    Open(u64),
+}
+
+/// The entries between a cursor's position and its last individual acknowledgement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Acknowledgements {
+    /// The first unacknowledged entry.
+    pub first: Position,
+    /// The number of unacknowledged entries, in ledgers of known length.
+    pub skipped: i64,
+    /// The number of acknowledged entries, in ledgers of known length.
+    pub acknowledged: i64,
 }
 
 /// What a broker may remove by itself while an action has the topic loaded, beyond what the action requests.

@@ -13,7 +13,7 @@ use crate::policy::Policy;
 use crate::protections::PROTECTED;
 use crate::rules::cursors::{old_enough, passed};
 use crate::rules::exclude::{Ruled, reason};
-use crate::rules::gaps::unknown_offload;
+use crate::rules::gaps::{ANY_SIZE, plausible_last_bytes, unknown_offload};
 use crate::rules::retention::{self, AfterLoad, Ledger};
 use crate::wording::count;
 
@@ -164,7 +164,12 @@ impl Prediction<'_> {
     fn trimmed(&self, topic: &LedgerCandidate) -> Option<(usize, Cause)> {
         // Loading closes an open ledger, and a cursor in it may turn out to be at its end or behind its real position.
         let mut closed = self.after.clone();
-        let was_open = closed.ledgers.last_mut().and_then(|last| std::mem::take(&mut last.open).then_some(last.id));
+        let was_open = closed.ledgers.last_mut().filter(|last| last.open).map(|last| {
+            // Its size can push the older ledgers over the size limit.
+            let plausible = plausible_last_bytes(topic.ledgers.present().map_or(&[], Vec::as_slice));
+            (last.open, last.bytes) = (false, if self.kept(None).is_some() { ANY_SIZE } else { plausible });
+            last.id
+        });
         let first_kept = Some(self.first_kept).filter(|first| Some(*first) != was_open);
         let freed = |one| retention::freed(topic, &closed, one, first_kept, self.context.now_ms).len();
         causes::retentions(self.facts)

@@ -12,7 +12,7 @@ mod unmodelled;
 mod wake;
 
 use trimtab_events::internal::load::{LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
-use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, Verdict};
+use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, TopicState, Verdict};
 
 pub use self::advice::describe as describe_threats;
 pub use self::causes::Cause;
@@ -103,6 +103,19 @@ pub fn explain_unread(
             withdraw(decision, Verdict::Keep, vec![Reason { says, ..held }]);
         }
         None => withdraw(decision, Verdict::Report, vec![reason(NOT_WOKEN, why.says.clone())]),
+    }
+}
+
+/// Reports a topic whose namespace no longer lists this cluster, whether or not any of its data is due.
+pub fn report_left_over(decision: &mut Decision, topic: &LedgerCandidate, why: &Reason) {
+    let is_kept = crate::protection_of(decision.verdict, &decision.reasons).is_some();
+    if topic.class == TopicClass::User && topic.ledgers.present().is_some() && !is_kept {
+        let size = count(TopicState::of_topic(topic).bytes, "byte");
+        withdraw(
+            decision,
+            Verdict::Report,
+            vec![reason(UNSAFE_LOAD, format!("{} (the topic has at least {size})", why.says))],
+        );
     }
 }
 

@@ -62,7 +62,10 @@ fn check_clusters(facts: &LoadFacts) -> Result<(), Ruled> {
     let namespace = &facts.namespace;
     if causes::omits_local_cluster(facts) {
         let next_step = match &namespace.cluster {
-            Some(local) => format!("add {local} to them, or exclude the topic"),
+            Some(local) => format!(
+                "all its data in {local} is left over; to keep it, add {local} to them; to drop it, see \
+                 docs/pulsar-loading.md#left-over-topics"
+            ),
             None => "use a superuser, who can read this cluster's name".to_owned(),
         };
         return refuse(format!(

@@ -46,7 +46,8 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
     if let Some(local) = namespace.omitted_local_cluster() {
         return refuse(format!(
             "{name} has the replication clusters {clusters:?}, and a broker of any other cluster deletes its topics on \
-             loading; add {local} to them, or exclude the namespace"
+             loading, so all its data in {local} is left over; to keep it, add {local} to them; to drop it, see \
+             docs/pulsar-loading.md#left-over-topics"
         ));
     }
     // A release can make the broker rewrite these policies, which would copy `migrated` to other clusters.

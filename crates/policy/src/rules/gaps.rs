@@ -1,7 +1,7 @@
 //! Reports topics as not evaluated where the decision depends on a fact that a broker's admin API omits.
 
 use trimtab_events::internal::v1::LedgerTime;
-use trimtab_events::{Cursor, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Reason, Retention, Verdict};
+use trimtab_events::{Cursor, LastLedger, LedgerInfo, LedgerSet, Reason, Retention, Verdict};
 
 use super::cursors::old_enough;
 use super::exclude::{Ruled, reason};
@@ -57,18 +57,10 @@ pub(crate) fn unknown_delayed_messages(cursor: &Cursor) -> Option<Ruled> {
     cursor.are_delayed_messages_unknown().then(|| (Verdict::Skip, reason(NEEDS_METADATA, message())))
 }
 
-/// The closed last ledgers that change a trim the most: an empty one, and a large one that ends at the furthest cursor.
-pub(crate) fn extreme_last_ledgers(topic: &LedgerCandidate) -> [LastLedger; 2] {
-    let last_id = topic.ledgers.present().and_then(|list| list.last()).map(|info| info.id);
-    let positions = topic.cursors.present().into_iter().flatten().filter_map(|cursor| cursor.mark_delete.present());
-    let furthest = positions.filter(|at| Some(at.ledger) == last_id).map(|at| at.entry).fold(0, i64::max);
-    // It was closed no earlier than the list was written.
-    let closed = |entries, bytes| LastLedger::Closed { entries, bytes, closed_ms: topic.seen.modified_ms };
-    [closed(0, 0), closed(furthest.saturating_add(1), i64::MAX / 2)]
+/// A size that a topic's last ledger is unlikely to exceed. A stock broker closes a ledger after 2 GiB.
+pub(crate) fn plausible_last_bytes(list: &[LedgerInfo]) -> i64 {
+    list.iter().filter_map(|info| info.bytes).fold(2 << 30, i64::max).saturating_mul(2).min(ANY_SIZE)
 }
 
-/// The verdict for a topic whose action depends on a last ledger that its broker does not report.
-pub(crate) fn omitted_last_ledger() -> Ruled {
-    let message = "what a trim frees depends on the last ledger, whose size only Pulsar 5.0 and later report safely";
-    (Verdict::Skip, reason(NEEDS_METADATA, message))
-}
+/// Exceeds every size limit, and leaves room for the other ledgers in a sum.
+pub(crate) const ANY_SIZE: i64 = i64::MAX / 2;

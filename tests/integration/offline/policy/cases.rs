@@ -16,7 +16,7 @@ pub fn ledger(id: i64, entries: i64, bytes: i64, age_ms: i64) -> LedgerInfo {
     LedgerInfo { id, entries: Some(entries), bytes: Some(bytes), closed_ms: NOW - age_ms, offload: None }
 }
 
-fn last(id: i64) -> LedgerInfo {
+pub fn last(id: i64) -> LedgerInfo {
     LedgerInfo { id, entries: None, bytes: None, closed_ms: 0, offload: None }
 }
 
@@ -41,7 +41,7 @@ pub fn topic(ledgers: &[LedgerInfo], last: LastLedger) -> LedgerCandidate {
     }
 }
 
-fn limits(minutes: i64, mib: i64, ttl_s: i64) -> Evidence<Policies> {
+pub fn limits(minutes: i64, mib: i64, ttl_s: i64) -> Evidence<Policies> {
     Evidence::Present(Policies {
         deleted: false,
         retention: Setting { value: Retention { minutes, mib }, level: Level::Namespace },
@@ -70,7 +70,7 @@ fn summarize(decision: &Decision) -> String {
     format!("{} {:?} {} bytes | {}", decision.verdict, decision.ledgers, decision.bytes, reasons.join("; "))
 }
 
-fn decide_with_defaults(topic: &LedgerCandidate) -> Decision {
+pub fn decide_with_defaults(topic: &LedgerCandidate) -> Decision {
     let decision = decide(topic, &Policy::new(PolicyConfig::default(), "test").unwrap(), &context(NOW));
     check(&decision, topic, NOW).unwrap();
     decision

@@ -29,7 +29,7 @@ fn levels() -> impl Strategy<Value = [LoadPolicies; 4]> {
     [level(), level(), level(), level()]
 }
 
-fn facts(
+pub fn facts(
     topic: &LedgerCandidate,
     [broker, mut policies, local, global]: [LoadPolicies; 4],
 ) -> (WakeFacts, OwnPolicies) {

@@ -28,6 +28,7 @@ mod generators;
 mod loads;
 mod properties;
 mod reference;
+mod unknown_last;
 
 use proptest::test_runner::{Config, FileFailurePersistence};
 use trimtab_events::{Decision, LedgerCandidate, ScanRef};
