@@ -65,12 +65,18 @@ struct Armed {
 pub struct Tripwire {
     armed: Arc<Mutex<Option<Armed>>>,
     only: Option<&'static [&'static str]>,
+    early: Option<&'static str>,
 }
 
 impl Tripwire {
     /// Holds only the change and the requests that contain one of `parts`, which shortens a sweep.
     pub fn only(parts: &'static [&'static str]) -> Tripwire {
         Tripwire { only: Some(parts), ..Tripwire::default() }
+    }
+
+    /// Also holds the requests before the intent that contain `part`, for an action whose change directly follows it.
+    pub fn also_before_intent(part: &'static str) -> Tripwire {
+        Tripwire { early: Some(part), ..Tripwire::default() }
     }
 
     /// Starts a proxy for `host:port`.
@@ -93,8 +99,9 @@ impl Hook for (Tripwire, Protocol) {
         if !is_change && self.0.only.is_some_and(|parts| !parts.iter().any(|part| text.contains(part))) {
             return Action::Pass;
         }
+        let is_early = self.0.early.is_some_and(|part| text.contains(part));
         let armed = self.0.lock().take_if(|armed| {
-            if count_intents(&armed.state) == armed.earlier_intents || armed.previous == request {
+            if (!is_early && count_intents(&armed.state) == armed.earlier_intents) || armed.previous == request {
                 return false;
             }
             let is_chosen = armed.requests_to_pass == 0;
@@ -166,7 +173,7 @@ impl Sweep<'_> {
         plan_until_due();
         protect(&[]);
         ensure!(count_actions(&plan(&[])) == 0, "{} is planned although it is protected", self.name);
-        self.check_skipped(apply()?, "protected").context("before apply")?;
+        self.check_skipped(apply()?, "protected", true).context("before apply")?;
         protect(&["--remove"]);
         for (step, reason) in (0..).flat_map(|step| [(step, "protected"), (step, "cancelled")]) {
             plan_until_due();
@@ -194,7 +201,9 @@ impl Sweep<'_> {
                 ensure!(code == Some(0) && step > 0, "exit code {code:?} after {step} requests: {output}");
                 break;
             }
-            self.check_skipped(process, reason).with_context(|| format!("at request {step}"))?;
+            // An action that is cancelled before its intent has not started.
+            let has_outcome = reason == "protected" || count_intents(state) > earlier_intents;
+            self.check_skipped(process, reason, has_outcome).with_context(|| format!("at request {step}"))?;
             if reason == "protected" {
                 protect(&["--remove"]);
             }
@@ -204,13 +213,16 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    fn check_skipped(&self, process: Process, reason: &str) -> Result<()> {
+    fn check_skipped(&self, process: Process, reason: &str, has_outcome: bool) -> Result<()> {
         let (code, output) = finish(process)?;
         ensure!((self.has_data)(), "{} lost data although it was {reason}: {output}", self.name);
         ensure!((self.is_released)(), "{} is left paused or loaded: {output}", self.name);
         let mut lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let is_skipped = lines.any(|line| line["status"] == "skipped" && line["reasons"][0]["rule"] == reason);
-        ensure!(is_skipped && code == Some(4), "expected a skip as {reason}, got exit code {code:?}: {output}");
+        ensure!(
+            is_skipped == has_outcome && code == Some(4),
+            "expected a skip as {reason}, got exit code {code:?}: {output}"
+        );
         Ok(())
     }
 }

@@ -38,13 +38,27 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 impl MockBroker {
     /// A broker that serves the topics of [`MockBroker::seed_topic`], as for `--from http://…`.
     pub fn start() -> Result<MockBroker> {
-        let broker = MockBroker::bare()?;
-        let state = broker.state.clone();
+        Ok(MockBroker::bare()?.serving_topics())
+    }
+
+    /// Brokers that share their topics. Every namespace is awake, and each broker owns 4 of its bundles.
+    pub fn start_cluster(size: usize) -> Result<Vec<MockBroker>> {
+        let brokers: Vec<_> = (0..size).map(|_| MockBroker::bare()).collect::<Result<_>>()?;
+        let state = Arc::new(Mutex::new(BrokerState::of_cluster(brokers.iter().map(MockBroker::address).collect())));
+        Ok(brokers.into_iter().map(|broker| MockBroker { state: state.clone(), ..broker }.serving_topics()).collect())
+    }
+
+    fn serving_topics(self) -> MockBroker {
+        let (state, address) = (self.state.clone(), self.address());
         let answer = move |request: &Request| {
-            state.lock().unwrap_or_else(PoisonError::into_inner).answer(request.method.as_str(), request.url.path())
+            state.lock().unwrap_or_else(PoisonError::into_inner).answer(
+                &address,
+                request.method.as_str(),
+                request.url.path(),
+            )
         };
-        broker.mount(Mock::given(any()).respond_with(answer).with_priority(FALLBACK));
-        Ok(broker)
+        self.mount(Mock::given(any()).respond_with(answer).with_priority(FALLBACK));
+        self
     }
 
     /// A broker without topics or routes.

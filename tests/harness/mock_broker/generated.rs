@@ -4,12 +4,13 @@
 //! topic policies.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use serde_json::json;
 use wiremock::ResponseTemplate;
 
 use super::topic::MockTopic;
-use super::{error_page, no_clients, ok};
+use super::{error_page, ok, topic_call};
 
 const RETENTION_MINUTES: i64 = 7 * 24 * 60;
 const CHANGE_EVENTS: &str = "__change_events";
@@ -31,11 +32,32 @@ pub struct BrokerState {
     /// The namespaces in which `__change_events` has its own bundle. The others have only one.
     split: BTreeSet<String>,
     namespaces: BTreeSet<String>,
+    /// The owner of each bundle of every namespace. Empty for a single broker.
+    pub bundle_owners: Vec<String>,
+    /// When each request arrived, by broker.
+    pub arrivals: BTreeMap<String, Vec<Instant>>,
 }
 
 impl BrokerState {
     pub(super) fn new(address: String) -> BrokerState {
         BrokerState { brokers: vec![address], next_ledger_id: 1000, ..BrokerState::default() }
+    }
+
+    pub(super) fn of_cluster(brokers: Vec<String>) -> BrokerState {
+        let bundle_owners = brokers.iter().cycle().take(4 * brokers.len()).cloned().collect();
+        BrokerState { brokers, bundle_owners, ..BrokerState::new(String::new()) }
+    }
+
+    /// The broker that must answer a request, if not every one can.
+    fn owner_for(&self, path: &str) -> Option<&String> {
+        let call = topic_call(path).filter(|(_, resource)| !["internal-info", "backlog"].contains(resource));
+        let topic = path.strip_prefix(LOAD_STATE).or(call.map(|(topic, _)| topic))?;
+        let hash = crc32fast::hash(format!("persistent://{topic}").as_bytes());
+        self.bundle_owners.get((hash / self.bundle_size()?) as usize)
+    }
+
+    fn bundle_size(&self) -> Option<u32> {
+        Some(u32::MAX.checked_div(self.bundle_owners.len() as u32)? + 1)
     }
 
     pub(super) fn seed_topic(&mut self, name: &str, ledgers: i64) {
@@ -48,10 +70,13 @@ impl BrokerState {
         self.topics.insert(name.to_owned(), MockTopic::old(first..first + ledgers));
     }
 
-    pub(super) fn answer(&mut self, method: &str, path: &str) -> ResponseTemplate {
+    pub(super) fn answer(&mut self, broker: &str, method: &str, path: &str) -> ResponseTemplate {
+        self.arrivals.entry(broker.to_owned()).or_default().push(Instant::now());
         let parts: Vec<&str> = path.strip_prefix("/admin/v2/").unwrap_or_default().split('/').collect();
         let is_about_topic = path.starts_with(LOAD_STATE) || matches!(parts[..], ["persistent", _, _, _, _]);
-        if let Some(owner) = self.owner.as_ref().filter(|_| is_about_topic) {
+        if let Some(owner) =
+            self.owner.as_ref().filter(|_| is_about_topic).or(self.owner_for(path)).filter(|it| *it != broker)
+        {
             return ResponseTemplate::new(307).insert_header("location", format!("http://{owner}{path}"));
         }
         if let Some(name) = path.strip_prefix(LOAD_STATE) {
@@ -85,7 +110,8 @@ impl BrokerState {
                 ResponseTemplate::new(204)
             }
             ["persistent", _, _, CHANGE_EVENTS, "stats"] => {
-                ok(json!({ "publishers": [], "subscriptions": { "reader": { "consumers": [{}] } } }))
+                let readers = json!({ "reader": { "consumers": [{}] } });
+                ok(json!({ "publishers": [], "subscriptions": readers, "ownerBroker": self.owner_for(path) }))
             }
             ["brokers"] => ok(json!(self.brokers)),
             ["brokers", "version"] => ResponseTemplate::new(200).set_body_string("5.0.1"),
@@ -127,13 +153,17 @@ impl BrokerState {
 
     fn boundaries(&self, namespace: &str) -> Vec<String> {
         let hash = crc32fast::hash(format!("persistent://{namespace}/{CHANGE_EVENTS}").as_bytes());
-        let all = if self.split.contains(namespace) { vec![0, hash, hash + 1, u32::MAX] } else { vec![0, u32::MAX] };
+        let all = match self.bundle_size() {
+            Some(size) => (0..u32::MAX).step_by(size as usize).chain([u32::MAX]).collect(),
+            None if self.split.contains(namespace) => vec![0, hash, hash + 1, u32::MAX],
+            None => vec![0, u32::MAX],
+        };
         all.iter().map(|boundary| format!("{boundary:#010x}")).collect()
     }
 
     fn is_owned(&self, namespace: &str, bundle: &str) -> bool {
         let start = &self.boundaries(namespace)[usize::from(self.split.contains(namespace))];
-        self.awake.contains(namespace) && bundle.starts_with(start)
+        !self.bundle_owners.is_empty() || (self.awake.contains(namespace) && bundle.starts_with(start))
     }
 
     fn answer_for_topic(&mut self, method: &str, name: &str, resource: &str) -> ResponseTemplate {
@@ -149,7 +179,7 @@ impl BrokerState {
         match (method, resource) {
             ("GET", "internal-info") => return ok(topic.internal_info()),
             ("GET", "backlog") => return ok(topic.backlog()),
-            ("GET", "stats") => return no_clients(),
+            ("GET", "stats") => return ok(json!({ "publishers": [], "storageSize": topic.backlog()["storageSize"] })),
             ("GET", "retention" | "messageTTL" | "subscriptionExpirationTime" | "replication") => {}
             ("GET", "backlogQuotaMap" | "inactiveTopicPolicies" | "compactionThreshold" | "shadowTopics") => {}
             ("POST", "trim") => topic.trim(RETENTION_MINUTES),

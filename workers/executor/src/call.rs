@@ -46,7 +46,10 @@ impl Executor {
             return Ok(verify_action(decision, before, result, None));
         }
         // The metadata determines the result, whatever the call returned.
-        let observed = self.parts.inventory.observe(&decision.subject).await;
+        let observed = match last_check.take_result() {
+            Some(topic) => Ok(Some(Candidate::Ledger(topic))),
+            None => self.parts.inventory.observe(&decision.subject).await,
+        };
         if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &observed) {
             self.save_subscriber_state(decision, effect, log).await;
         }

@@ -119,8 +119,9 @@ impl Executor {
             return Ok(Conclusion::skipped(refusal.rule, refusal.says));
         }
         let mut facts = access.as_ref().map(|access| TopicFacts { wake: access.facts.clone(), own: None });
-        let seen =
-            self.stop.run_until_cancelled(parts.inventory.observe(&decision.subject)).await.ok_or_else(not_started)?;
+        let observe = parts.inventory.loading().and_then(|loading| loading.observe_for(decision));
+        let observe = observe.unwrap_or_else(|| parts.inventory.observe(&decision.subject));
+        let seen = self.stop.run_until_cancelled(observe).await.ok_or_else(not_started)?;
         let seen = if mutant!(ReadErrorIsAbsence) { seen.or(Ok(None)) } else { seen };
         let mut seen = match seen? {
             Some(seen) => seen,

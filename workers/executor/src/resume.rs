@@ -16,7 +16,7 @@ use crate::last_check::LoadCheck;
 use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::revalidate::with_protections;
-use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
+use crate::verify::{VERIFIED_LATER, known_freed_bytes, state_if_deleted, state_of, status_after_restart};
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
                            run `trimtab plan --ask-brokers` for the cause and the next step";
@@ -112,6 +112,7 @@ impl Executor {
                 Err(e) => reasons.push(reason("call", format!("cannot clean up after the interrupted action: {e}"))),
             }
         }
+        let freed_bytes = topic.as_ref().zip(after.as_ref()).map(|(topic, after)| known_freed_bytes(topic, after));
         if let Some(topic) = topic.filter(|_| decision.verdict != Verdict::Mark) {
             // The unload has stored the cursors. A retry would no longer learn of the clients, so an error is no failure.
             let mut is_current = false;
@@ -123,7 +124,7 @@ impl Executor {
             let current = seen.as_ref().and_then(Candidate::topic);
             reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
-        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes: None, storage: None };
+        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage: None };
         self.finish_action(&decision, conclusion, decision.decided_ms, out).await
     }
 }

@@ -4,6 +4,7 @@
 
 mod counts;
 mod history;
+mod items;
 pub(crate) mod loads;
 
 use trimtab_events::internal::load::LoadEffects;
@@ -17,7 +18,8 @@ use trimtab_policy::{
 };
 use trimtab_target_api::{Class, Inventory, Item, Reads, TargetError};
 
-use self::loads::{Items, Loads};
+use self::items::Items;
+use self::loads::Loads;
 pub(crate) use history::History;
 
 use trimtab_runtime::worker::Failure;
@@ -150,6 +152,9 @@ impl<'a> Evaluator<'a> {
             }
         }
         account(&mut self.summary.accounting, &candidate, &decisions, policy, context);
+        if let [decision] = &mut decisions[..] {
+            std::mem::take(&mut rest.measurements).report(decision, &mut self.summary.accounting);
+        }
         self.count(&candidate, &decisions, report);
         Ok(Ok(Some((candidate, decisions))))
     }

@@ -170,7 +170,7 @@ impl Planning<'_> {
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
         let loads = Loads::begin(self.inventory, shard, wakes.clone(), &policy.effective, &context).await?;
-        let mut items = loads.scan(shard, self.scope, &reads);
+        let mut items = loads.scan(shard, self.scope, &reads).measured_by(loads.measurer(&context));
         let mut evaluator = Evaluator::new(self.inventory, policy, loads.checking_holds(), history, sightings);
         let mut backlogs = Backlogs::default();
         let mut storage = StorageCounter {

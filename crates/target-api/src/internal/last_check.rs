@@ -89,6 +89,7 @@ struct State {
     sent: Sent,
     refusal: Option<Skipped>,
     had_clients: bool,
+    result: Option<Box<LedgerCandidate>>,
 }
 
 /// The last check of one action. After one refusal, it refuses every further request.
@@ -159,6 +160,12 @@ impl LastCheck {
         self.state().had_clients
     }
 
+    /// The topic from [`note_result`], unless a client has used it: that read omits what explains a client's changes.
+    pub fn take_result(&self) -> Option<Box<LedgerCandidate>> {
+        let mut state = self.state();
+        state.result.take().filter(|_| !state.had_clients)
+    }
+
     /// Whether the server may have executed a request of the action.
     pub fn has_sent(&self) -> bool {
         self.state().sent.anything()
@@ -213,6 +220,13 @@ pub fn note_not_executed(permit: &Permit, purpose: Purpose<'_>) {
 pub fn note_clients(permit: &Permit) {
     if let Some(last) = &permit.0 {
         last.state().had_clients = true;
+    }
+}
+
+/// Passes on the metadata that the target has read after the action's last request, so that it is not read again.
+pub fn note_result(permit: &Permit, topic: LedgerCandidate) {
+    if let Some(last) = &permit.0 {
+        last.state().result = Some(Box::new(topic));
     }
 }
 

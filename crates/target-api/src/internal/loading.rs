@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use tokio_util::sync::CancellationToken;
-use trimtab_events::internal::load::{Neighbour, OwnPolicies, WakeFacts};
-use trimtab_events::{LedgerCandidate, Scope};
+use trimtab_events::internal::load::{Acknowledgements, LastSize, Neighbour, OwnPolicies, WakeFacts};
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Scope};
 
 use crate::{Inventory, Item, ReadsOf, Result};
 
@@ -21,6 +21,19 @@ pub enum Release {
     InUse,
     /// A broker would open the namespace again, for this cause.
     Blocked(String),
+}
+
+/// Which requests may measure a topic's last ledger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Measure {
+    /// None to a broker.
+    Metadata,
+    /// Those that cannot load the topic. Its namespace had no loaded topics when the scan began.
+    IdleNamespace,
+    /// Those that cannot load the topic.
+    UnloadedTopic,
+    /// Also the statistics of a loaded topic, which load it again if it was unloaded in the moment before.
+    AnyTopic,
 }
 
 /// Reads the facts that decide a load, and undoes the waking of a namespace.
@@ -39,6 +52,26 @@ pub trait Loading: Send + Sync {
 
     /// As [`Inventory::scan`], without a request that wakes the namespace.
     fn scan_asleep<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>>;
+
+    /// As [`Inventory::observe`], for a caller that confirms the action next: policies can be left out or seconds old.
+    /// `None` if the action needs the full read.
+    fn observe_for<'a>(&'a self, _decision: &'a Decision) -> Option<BoxFuture<'a, Result<Option<Candidate>>>> {
+        None
+    }
+
+    /// The size of a last ledger that is open or was not read. `None` if it stays unknown.
+    fn last_size<'a>(&'a self, _topic: &'a LedgerCandidate, _how: Measure) -> BoxFuture<'a, Result<Option<LastSize>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// What a cursor has acknowledged after its position. `None` if the metadata shows nothing.
+    fn acknowledgements<'a>(
+        &'a self,
+        _topic: &'a LedgerCandidate,
+        _cursor: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Acknowledgements>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Drops what is cached about a namespace's owners, which another process may have released.
     fn forget<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, ()>;

@@ -1,11 +1,12 @@
 //! Executes decisions through the owning broker: expire, trim, verify the result in the metadata, unload the topic.
 
+mod topic;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
-use trimtab_events::internal::load::DEDUP_CURSOR;
 use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
@@ -23,11 +24,9 @@ use super::subscriptions::{
     ActionResult, Consume, Delete, Outcome, Restore, Skip, Step, Steps, Subscriber, SubscriptionOptions,
     SubscriptionState, Subscriptions, Trim,
 };
-use super::text::counted;
-use super::trim::{self, Load, Visit};
+use super::trim::{Load, Visit};
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
 use trimtab_target_api::Finding;
-use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -56,6 +55,8 @@ pub struct PulsarAct {
     pub(super) prepared: TtlCache<Prepared>,
     /// By broker address.
     pub(super) settings: TtlCache<Result<Arc<BrokerSettings>>>,
+    /// Set for a moment after the brokers and the migration flag were read.
+    registered: TtlCache<Brokers>,
     options: ActOptions,
 }
 
@@ -90,68 +91,16 @@ impl PulsarAct {
             subscriptions,
             prepared: TtlCache::new(),
             settings: TtlCache::new(),
+            registered: TtlCache::new(),
             options,
         }
     }
 
-    /// Parses the decision's topic name, and refreshes the brokers that may own the topic.
+    /// Parses the decision's topic name, and refreshes the brokers unless a confirmation has just done so.
     async fn resolve_topic(&self, decision: &Decision) -> Result<TopicName> {
         let name = topic_of_subject(&decision.subject)?;
-        self.allow_registered().await?;
+        self.registered.get("", self.read_registered()).await?;
         Ok(name)
-    }
-
-    /// Trims the topic and waits until the metadata shows the result.
-    async fn trim(
-        &self,
-        name: &TopicName,
-        decision: &Decision,
-        seen: &Candidate,
-        visit: &mut Visit<'_>,
-        effect: &mut Effect,
-    ) -> Result<()> {
-        // The broker expires messages and removes an unused deduplication cursor in the background.
-        // The confirmation has taken such a cursor out of `seen`.
-        let has_dedup = self.source.has_cursor(name, DEDUP_CURSOR).await?;
-        let retry = match decision.verdict == Verdict::ExpireThenTrim || has_dedup {
-            true => trim::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
-            false => trim::Retry::Never,
-        };
-        let planned = &decision.ledgers;
-        let left = trim::trim_and_wait(&self.admin, &self.source, &self.options, name, planned, retry, visit).await?;
-        if let Some(first) = left.first() {
-            effect.pending = true;
-            effect.notes.push(format!(
-                "the broker deleted {} of {} within {} s; ledger {first} remains, and the next scan retries",
-                planned.len() - left.len(),
-                counted(planned.len(), "ledger"),
-                self.options.settle.as_secs()
-            ));
-        }
-        Ok(())
-    }
-
-    async fn expire(
-        &self,
-        name: &TopicName,
-        decision: &Decision,
-        visit: &mut Visit<'_>,
-        effect: &mut Effect,
-    ) -> Result<()> {
-        for expire in &decision.expire {
-            match visit.note(self.admin.expire(name, &expire.subscription, expire.ttl_s, visit.permit).await) {
-                Ok(true) => {}
-                Ok(false) => effect.notes.push(format!(
-                    "subscription {:?} has nothing to expire, or an expiry is already running",
-                    expire.subscription
-                )),
-                Err(e) if e.class() == Class::Gone => {
-                    effect.notes.push(format!("subscription {:?} is gone", expire.subscription));
-                }
-                Err(e) => return Err(e),
-            }
-        }
-        Ok(())
     }
 
     /// Moves or deletes a subscription.
@@ -194,6 +143,10 @@ impl PulsarAct {
 
     /// Lets both clients reach the brokers that are registered now. Fails during a metadata migration.
     pub(super) async fn allow_registered(&self) -> Result<Brokers> {
+        self.registered.get_within("", Duration::ZERO, self.read_registered()).await
+    }
+
+    async fn read_registered(&self) -> Result<Brokers> {
         self.source.check_migration().await?;
         let brokers = self.source.brokers(None).await?;
         self.admin.allow(&brokers.web).await;
@@ -210,7 +163,9 @@ impl PulsarAct {
     ) -> Result<Effect> {
         match &self.source {
             Source::Store(_) => action.await,
-            Source::Brokers(brokers) => brokers.guard_ledger_ids(&topic_of_subject(subject)?, is_loaded, action).await,
+            Source::Brokers(brokers) => {
+                brokers.guard_ledger_ids(&topic_of_subject(subject)?, is_loaded, None, &mut None, action).await
+            }
         }
     }
 
@@ -367,30 +322,11 @@ impl Act for PulsarAct {
         record: &'a dyn Record,
         permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        let action = async move {
-            if decision.verdict.on_subscriber() {
-                return self.change_subscription(decision, seen, record, permit).await;
-            }
-            let name = self.resolve_topic(decision).await?;
-            self.prevent_preloading(&name).await?;
-            let mut effect = Effect::default();
-            let mut visit = Visit::new(permit);
-            let done = async {
-                if decision.verdict == Verdict::ExpireThenTrim {
-                    self.expire(&name, decision, &mut visit, &mut effect).await?;
-                }
-                self.trim(&name, decision, seen, &mut visit, &mut effect).await
-            };
-            let mut done = done.await;
-            if has_refused(permit) {
-                (done, effect.pending) = (Ok(()), true);
-            }
-            if *loaded(seen) != Loaded::Yes {
-                self.unload(&name, &visit, &mut effect).await;
-            }
-            done.map(|()| effect)
-        };
-        self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, action.boxed()).boxed()
+        if !decision.verdict.on_subscriber() {
+            return self.act_on_topic(decision, seen, permit).boxed();
+        }
+        let action = self.change_subscription(decision, seen, record, permit).boxed();
+        self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, action).boxed()
     }
 
     fn tidy<'a>(
@@ -408,7 +344,7 @@ impl Act for PulsarAct {
             let name = self.resolve_topic(decision).await?;
             self.prevent_preloading(&name).await?;
             let load = if *loaded(seen) == Loaded::Yes { Load::Certain } else { Load::Possible };
-            self.unload(&name, &Visit { permit, load }, &mut effect).await;
+            self.unload(&name, &Visit { load, ..Visit::new(permit) }, &mut effect).await;
             Ok(effect)
         };
         self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, unload.boxed()).boxed()

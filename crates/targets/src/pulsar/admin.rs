@@ -8,6 +8,7 @@
 mod auth;
 mod bundles;
 mod compaction;
+mod health;
 mod homes;
 pub(super) mod inventory;
 mod known_hosts;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, field, info_span};
 use trimtab_events::secret::SecretUrl;
 
+use self::health::{Health, Symptom};
 use self::homes::Homes;
 use self::known_hosts::KnownHosts;
 use self::reason::{chain, is_certificate_rejection, reason_of};
@@ -35,7 +37,7 @@ use super::cache::TtlCache;
 use super::wire::TlsOptions;
 use crate::outgoing::{self, Checked};
 use crate::{Calls, CallsTo};
-use trimtab_target_api::internal::ServerTime;
+use trimtab_target_api::internal::{ServerTime, response_timeout};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Options of the admin API client.
@@ -89,21 +91,16 @@ impl std::fmt::Debug for AdminOptions {
 
 /// Maximum redirects per call. 2 are normal: to the leader, then to the owner.
 const MAX_REDIRECTS: usize = 5;
-/// Maximum pause between two calls to a slow or failing broker.
-const MAX_BACK_OFF: Duration = Duration::from_secs(30);
+/// A host that is down may not refuse connections.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const USER_AGENT: &str = concat!("trimtab/", env!("CARGO_PKG_VERSION"));
 /// An older reading of a broker's clock is not used, so that a corrected clock stops blocking actions.
 const CLOCK_VALID_FOR: Duration = Duration::from_secs(60);
 
 struct Broker {
     calls: Arc<CallsTo>,
-    back_off: Mutex<BackOff>,
+    health: Mutex<Health>,
     clock: Mutex<Option<ServerTime>>,
-}
-
-#[derive(Default)]
-struct BackOff {
-    delay: Duration,
-    until: Option<Instant>,
 }
 
 /// A client of the admin API.
@@ -118,7 +115,11 @@ pub struct Admin {
     unanswered: std::sync::Mutex<Option<TargetError>>,
     release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
-    homes: Homes,
+    /// By origin: whether all requests to it reach the same broker.
+    is_one_broker: TtlCache<bool>,
+    /// The reads that concurrent actions share, by path.
+    shared: TtlCache<serde_json::Value>,
+    pub(super) homes: Homes,
     allowed: Mutex<KnownHosts>,
     /// From the latest response of any broker.
     clock: Mutex<Option<ServerTime>>,
@@ -188,6 +189,7 @@ impl Admin {
         let urls: Vec<Url> = options.urls.iter().map(parse).collect::<Result<_>>()?;
         let certificates = TlsOptions { ca_pem: options.ca_pem.clone(), identity_pem: options.identity_pem.clone() };
         let http = certificates.http_client().map_err(|why| invalid("setting up TLS to brokers", why))?;
+        let http = http.user_agent(USER_AGENT).connect_timeout(response_timeout(CONNECT_TIMEOUT));
         let http = http.timeout(options.timeout).build().map_err(|e| invalid("creating the HTTP client", chain(&e)))?;
         let mut allowed: Vec<(String, u16)> = urls.iter().filter_map(host_of).collect();
         for host in &options.allowed_hosts {
@@ -208,6 +210,8 @@ impl Admin {
             discovers_brokers: false,
             unanswered: Default::default(),
             release: TtlCache::new(),
+            is_one_broker: TtlCache::new(),
+            shared: TtlCache::new(),
             homes: Homes::default(),
             options,
             urls,
@@ -259,7 +263,7 @@ impl Admin {
             return Ok(broker.clone());
         }
         let calls = self.calls.to(&key).map_err(|e| TargetError::new(Class::Bug, format!("calling {key}"), e))?;
-        let broker = Arc::new(Broker { calls, back_off: Mutex::default(), clock: Mutex::default() });
+        let broker = Arc::new(Broker { calls, health: Mutex::default(), clock: Mutex::default() });
         brokers.insert(key, broker.clone());
         Ok(broker)
     }
@@ -275,7 +279,11 @@ impl Admin {
     ) -> Answered<(Answer, Option<Url>)> {
         let broker = self.broker(url).await?;
         let _slot = broker.calls.slot().await;
-        let until = broker.back_off.lock().await.until;
+        if verb.method == Method::GET && broker.health.lock().await.is_skipped() {
+            let why = format!("{} accepts no connection; check that broker", url.origin().ascii_serialization());
+            return Err(Unanswered { error: TargetError::new(Class::Transient, what, why), unsent: true });
+        }
+        let until = broker.health.lock().await.paused_until;
         if let Some(until) = until {
             tokio::time::sleep_until(until).await;
         }
@@ -306,11 +314,14 @@ impl Admin {
         if !sent.as_ref().is_ok_and(|(answer, _)| answer.status.as_u16() < 400) {
             span.record("otel.status_code", "ERROR");
         }
-        let failed = match &sent {
-            Ok((answer, _)) => answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS,
-            Err(_) => true,
+        let symptom = match sent.as_ref().map(|(answer, _)| answer.status.as_u16()) {
+            Err(e) if e.unsent => Symptom::Down,
+            Err(_) => Symptom::Silent,
+            Ok(status) if status == 429 || started.elapsed() > self.options.slow => Symptom::Busy,
+            Ok(502..=504) => Symptom::Unavailable(url.path()),
+            Ok(_) => Symptom::None,
         };
-        broker.back_off.lock().await.record_call(failed || started.elapsed() > self.options.slow);
+        broker.health.lock().await.record(symptom, Instant::now() - started.elapsed());
         sent
     }
 
@@ -342,7 +353,7 @@ impl Admin {
                 let why = format!("{}; set pulsar.cert_file to a client certificate that the broker trusts", chain(&e));
                 return Unanswered { error: TargetError::new(Class::Refused, what, why), unsent: true };
             }
-            let why = if e.is_timeout() {
+            let why = if e.is_timeout() && !e.is_connect() {
                 format!("no answer within {} s; the request may have been executed", self.options.timeout.as_secs())
             } else {
                 chain(&e)
@@ -370,34 +381,40 @@ impl Admin {
     }
 
     async fn call_with(&self, verb: &Verb, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
-        let mut urls = self.urls.clone();
-        if urls.is_empty() {
-            urls.clone_from(&*self.registered.lock().await);
-        }
-        if urls.is_empty() {
-            let why = "no broker is registered in the metadata; start one, or give its address with --admin";
-            return Err(TargetError::new(Class::Invalid, what.to_owned(), why));
-        }
-        let (first, first_path) = match self.homes.route(path) {
-            // If the home is down, its bundles have no owner, and another broker would preload one.
-            Some(home) => {
-                urls.clear();
-                home
-            }
-            None => (urls.remove(0), path.to_owned()),
+        // If the home is down, its bundles have no owner, and any other broker would preload one.
+        let route = self.homes.route(path);
+        let (urls, routed) = match &route {
+            Some(route) => (route.brokers.clone(), route.path.as_str()),
+            None => (self.addresses().await?, path),
         };
-        let mut tried = self.call_from(&first, verb, &first_path, what, checked).await;
-        for other in urls {
-            // Fail over only if nothing was sent: a request without a response may have been executed.
-            match &tried {
-                Err(e) if e.unsent => tried = self.call_from(&other, verb, path, what, checked).await,
-                _ => break,
+        let why = "no broker is registered in the metadata; start one, or give its address with --admin";
+        let mut tried = Err(TargetError::new(Class::Invalid, what.to_owned(), why).into());
+        for url in urls {
+            tried = self.call_from(&url, verb, routed, what, checked).await;
+            if let Some(route) = &route {
+                self.homes.learn(route, tried.as_ref().ok());
+            }
+            // A request without a response may have been executed, which matters unless it only reads settings.
+            let is_repeatable = verb.method == Method::GET && path.starts_with("brokers");
+            if !tried.as_ref().is_err_and(|e| e.unsent || (is_repeatable && e.error.class() == Class::Transient)) {
+                break;
             }
         }
         let tried = tried.map_err(|e| e.error);
         let unanswered = tried.as_ref().err().filter(|e| e.class() == Class::Transient).cloned();
         *self.unanswered.lock().unwrap_or_else(PoisonError::into_inner) = unanswered;
         tried
+    }
+
+    /// The addresses at which a call can start. Those that did not answer come last.
+    async fn addresses(&self) -> Result<Vec<Url>> {
+        let urls = if self.urls.is_empty() { self.registered.lock().await.clone() } else { self.urls.clone() };
+        let mut ranked = Vec::new();
+        for url in urls {
+            ranked.push((self.broker(&url).await?.health.lock().await.failed, url));
+        }
+        ranked.sort_by_key(|(failed, _)| *failed);
+        Ok(ranked.into_iter().map(|(_, url)| url).collect())
     }
 
     async fn call_from(
@@ -472,20 +489,6 @@ impl Admin {
 impl Answer {
     fn date(&self) -> Option<SystemTime> {
         httpdate::parse_http_date(self.headers.get("date")?.to_str().ok()?).ok()
-    }
-}
-
-impl BackOff {
-    /// Doubles the delay after a slow or failed call, and halves it after a successful one.
-    fn record_call(&mut self, failed: bool) {
-        self.delay = if failed {
-            (self.delay * 2).clamp(Duration::from_millis(100), MAX_BACK_OFF)
-        } else if self.delay < Duration::from_millis(50) {
-            Duration::ZERO
-        } else {
-            self.delay / 2
-        };
-        self.until = (!self.delay.is_zero()).then(|| Instant::now() + self.delay);
     }
 }
 

@@ -6,9 +6,9 @@ mod identity;
 mod last_ledger;
 pub(super) mod namespace;
 pub(super) mod stored;
-mod topic;
+pub(super) mod topic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use trimtab_events::{Candidate, Evidence, LedgerCandidate, NOT_READ, Scope, TopicClass, split_subscriber};
 
 use self::namespace::ListedNamespace;
-use self::topic::{unread_topic, unreadable_topic};
+use self::topic::{OwnLevel, unread_topic, unreadable_topic};
 use super::assemble::Settings;
 use super::broker_settings::BrokerSettings;
 use super::cache::TtlCache;
@@ -57,6 +57,9 @@ pub struct BrokerInventory {
     settings: TtlCache<Option<Arc<BrokerSettings>>>,
     /// The binary protocol addresses of the owners that lookups have named, and when.
     owners: Mutex<BTreeMap<String, Instant>>,
+    /// By namespace: the full names of its topics.
+    listings: TtlCache<Arc<BTreeSet<String>>>,
+    migration: TtlCache<()>,
     pub(super) loads: LoadCaches,
     pub(super) ledger_ids: LedgerIdGuard,
 }
@@ -66,7 +69,20 @@ impl BrokerInventory {
     pub fn new(admin: Arc<Admin>, configured: Settings, pace: Arc<RateLimiter>) -> BrokerInventory {
         let (matches, owners, loads, ledger_ids) = Default::default();
         let (namespaces, assigned, settings) = (TtlCache::new(), TtlCache::new(), TtlCache::new());
-        BrokerInventory { admin, pace, configured, matches, namespaces, assigned, settings, owners, loads, ledger_ids }
+        BrokerInventory {
+            listings: TtlCache::valid_for(namespace::LISTING_VALID_FOR),
+            migration: TtlCache::new(),
+            admin,
+            pace,
+            configured,
+            matches,
+            namespaces,
+            assigned,
+            settings,
+            owners,
+            loads,
+            ledger_ids,
+        }
     }
 
     /// The runtime settings of a broker. `None` if the role may not read them.
@@ -95,6 +111,10 @@ impl BrokerInventory {
 
     /// Fails while the brokers copy their metadata to another store, and so accept no writes.
     pub(super) async fn check_migration(&self) -> Result<()> {
+        self.migration.get("", self.read_migration()).await
+    }
+
+    async fn read_migration(&self) -> Result<()> {
         let what = "reading the state of a metadata migration";
         match self.admin.find::<Value>("metadata/migration/status", what).await {
             Ok(Some(status)) if ["PREPARATION", "COPYING"].iter().any(|phase| status["phase"] == *phase) => {
@@ -118,7 +138,7 @@ impl BrokerInventory {
 
     async fn list_shards(&self, scope: &Scope) -> Result<Vec<String>> {
         let filter = ScopeFilter::new(scope)?;
-        self.check_migration().await?;
+        self.read_migration().await?;
         if let Some(shards) = filter.named_shards() {
             return Ok(shards);
         }
@@ -176,7 +196,8 @@ impl BrokerInventory {
     /// The topics of a namespace with only their names and the namespace's policies.
     pub(super) fn scan_names<'a>(&'a self, shard: &'a str, scope: &'a Scope) -> BoxStream<'a, Result<Item>> {
         let list = async move {
-            let (filter, namespace) = (ScopeFilter::new(scope)?.recording(&self.matches), self.namespace(shard).await?);
+            let (filter, namespace) =
+                (ScopeFilter::new(scope)?.recording(&self.matches), self.list_namespace(shard).await?);
             let mut items = unlisted_items(&namespace, &filter);
             let wanted = namespace.topics.iter().filter(|name| filter.topic(name));
             items.extend(wanted.map(|name| topic_item(unreadable_topic(&namespace, name, NOT_READ))));
@@ -185,14 +206,14 @@ impl BrokerInventory {
         stream::once(list).try_flatten().boxed()
     }
 
-    async fn observe_subject(&self, subject: &str) -> Result<Option<Candidate>> {
+    pub(super) async fn observe_subject(&self, subject: &str, own: OwnLevel) -> Result<Option<Candidate>> {
         let (name, is_subscriber) = (subscribers::topic_of_subject(subject)?, split_subscriber(subject).is_some());
-        let namespace = &*self.namespace(&name.namespace).await?;
+        let namespace = &*self.namespace_with(&name).await?;
         if namespace.policies == Evidence::Absent {
             return Ok(None);
         }
         let reads = &|_: &LedgerCandidate| Reads { subscribers: is_subscriber, ..Reads::ALL };
-        let read = |name: TopicName| async move { self.read_topic(namespace, &name, reads).await?.required() };
+        let read = |name: TopicName| async move { self.read_topic(namespace, &name, reads, own).await?.required() };
         let Some(topic) = read(name.clone()).await? else { return Ok(None) };
         if !is_subscriber {
             return Ok(Some(Candidate::Ledger(Box::new(subscribers::without_details(topic)))));
@@ -241,7 +262,7 @@ impl Inventory for BrokerInventory {
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
-        self.observe_subject(subject).boxed()
+        self.observe_subject(subject, OwnLevel::Read).boxed()
     }
 
     fn follow(&self) -> BoxFuture<'_, Result<Box<dyn Changes>>> {

@@ -7,6 +7,7 @@ mod namespace;
 mod shard;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -17,7 +18,7 @@ use trimtab_events::{
 };
 
 use self::ask::AskBrokers;
-use self::namespace::NamespaceScan;
+use self::namespace::{NamespaceScan, RecentFacts};
 use super::assemble::{self, Namespace, Settings};
 use super::cache::TtlCache;
 use super::last_ledgers::LastLedgers;
@@ -40,6 +41,8 @@ use trimtab_target_api::{Class, Result, TargetError};
 const CURSOR_WINDOW: usize = 16;
 /// Maximum listings of a topic's cursors while cursors keep disappearing between the listing and the read.
 const MAX_LISTINGS: usize = 3;
+/// A broker keeps its addresses until it registers again, so this only limits the size of the cache.
+const REGISTRATIONS_VALID_FOR: Duration = Duration::from_secs(3600);
 
 /// Addresses of brokers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,6 +73,10 @@ pub struct PulsarInventory {
     pub(super) loads: LoadCaches,
     /// By namespace: whether a broker showed an empty `__change_events` when its bundle was assigned a moment ago.
     pub(super) has_no_events: TtlCache<bool>,
+    /// By namespace.
+    recent: TtlCache<Arc<RecentFacts>>,
+    /// By the revision of their list.
+    registrations: TtlCache<Brokers>,
 }
 
 impl PulsarInventory {
@@ -81,7 +88,18 @@ impl PulsarInventory {
     /// An inventory of a cluster whose metadata may be spread over several stores.
     pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
         let (layout, matches, last_ledgers, loads) = Default::default();
-        PulsarInventory { stores, settings, ask, layout, matches, last_ledgers, loads, has_no_events: TtlCache::new() }
+        PulsarInventory {
+            stores,
+            settings,
+            ask,
+            layout,
+            matches,
+            last_ledgers,
+            loads,
+            has_no_events: TtlCache::new(),
+            recent: TtlCache::new(),
+            registrations: TtlCache::valid_for(REGISTRATIONS_VALID_FOR),
+        }
     }
 
     /// The client of the local metadata store.
@@ -119,6 +137,13 @@ impl PulsarInventory {
 
     /// Addresses of the brokers that are registered now.
     pub(super) async fn brokers(&self) -> Result<Brokers> {
+        let Some((names, stat)) = self.zk().children_stat("/loadbalance/brokers").await? else {
+            return Ok(Brokers::default());
+        };
+        self.registrations.get(&stat.children_zxid.to_string(), self.read_registrations(names)).await
+    }
+
+    async fn read_registrations(&self, names: Vec<String>) -> Result<Brokers> {
         #[derive(serde::Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Raw {
@@ -128,8 +153,9 @@ impl PulsarInventory {
             pulsar_service_url_tls: Option<String>,
         }
         let mut all = Brokers::default();
-        for broker in self.stores.children("/loadbalance/brokers").await?.unwrap_or_default() {
-            if let Some((value, _)) = self.stores.get(&format!("/loadbalance/brokers/{broker}")).await?
+        // The result is kept, so a server that lags behind the listing must not hide a broker.
+        for broker in names {
+            if let Some((value, _)) = self.stores.get_synced(&format!("/loadbalance/brokers/{broker}")).await?
                 && let Ok(raw) = serde_json::from_slice::<Raw>(&value)
             {
                 all.web.extend([raw.web_service_url, raw.web_service_url_tls].into_iter().flatten());
@@ -180,7 +206,7 @@ impl PulsarInventory {
         Ok(nodes.iter().any(|node| node.trim_start_matches('L').parse::<u64>().is_ok()))
     }
 
-    async fn last_ledger(&self, list: &[LedgerInfo]) -> Result<LastLedger> {
+    pub(super) async fn last_ledger(&self, list: &[LedgerInfo]) -> Result<LastLedger> {
         let Some(last) = list.last() else { return Ok(LastLedger::Missing) };
         let path = match self.ledger_path(last.id).await? {
             Ok(path) => path,
@@ -258,7 +284,10 @@ impl PulsarInventory {
         }
         if reads(&topic).last {
             let Some(list) = topic.ledgers.present().filter(|list| !list.is_empty()) else { return Ok(Some(topic)) };
-            topic.last = self.last_ledger(list).await?;
+            topic.last = match self.last_ledger(list).await {
+                Err(e) if e.class() == Class::Refused => LastLedger::Unknown { why: e.to_string() },
+                last => last?,
+            };
             topic.loaded = match &topic.last {
                 LastLedger::Open => self.read_loaded(scan, name, stat.modified_zxid).await?,
                 LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
@@ -266,7 +295,10 @@ impl PulsarInventory {
             };
         }
         if topic.cursors.is_not_read() && reads(&topic).cursors {
-            topic.cursors = self.read_cursors(&name.path(), &stat).await?;
+            topic.cursors = match self.read_cursors(&name.path(), &stat).await {
+                Err(e) if e.class() == Class::Refused => Evidence::Unknown(e.to_string()),
+                cursors => cursors?,
+            };
             scan.facts.pin_converted(name, &mut topic.cursors);
             if reads(&topic).subscribers {
                 self.add_broker_cursors(scan, name, &mut topic).await?;
@@ -276,6 +308,13 @@ impl PulsarInventory {
             }
         }
         Ok(Some(topic))
+    }
+
+    /// Reads a topic, with namespace policies that are at most `age` old. The confirmation replaces them.
+    pub(super) async fn observe_for_trim(&self, subject: &str, age: Duration) -> Result<Option<Candidate>> {
+        let name = subscribers::topic_of_subject(subject)?;
+        let topic = self.read_topic(&self.begin_trim(&name, age).await?, &name, &|_| Reads::ALL).await?;
+        Ok(topic.map(|topic| Candidate::Ledger(Box::new(subscribers::without_details(topic)))))
     }
 
     /// One segment of a scalable topic. `None` if it was deleted.

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::time::Instant;
+use trimtab_events::LedgerCandidate;
 use trimtab_events::internal::v1::ScanStop;
 
 use super::broker_inventory::BrokerInventory;
 use super::broker_inventory::stored::{CLOCK_TOLERANCE_MS, StoredTopic};
 use super::cache::TtlCache;
+use super::metadata::ManagedLedger;
 use super::names::TopicName;
 use crate::{Effect, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -71,6 +73,13 @@ impl Known {
             self.fresh = Some(Sighting { topic: name.subject(), id, at_ms });
         }
     }
+}
+
+/// Only a trial needs the cursors, and it reads the topic again.
+fn without_cursors(topic: &LedgerCandidate) -> Option<StoredTopic> {
+    let list =
+        ManagedLedger { ledgers: topic.ledgers.present()?.clone(), terminated: topic.terminated, shadow: topic.shadow };
+    Some(StoredTopic { seen: topic.seen, list, cursors: Default::default() })
 }
 
 /// A migration gives each node a new creation time.
@@ -202,12 +211,14 @@ impl BrokerInventory {
         if guard.forbids_trial(topic) { guard.searched.get(&name.namespace, search).await } else { Ok(()) }
     }
 
-    /// Runs an action on a topic. If it loads the topic, it runs alone until
-    /// the counter is known to be above the topic's ledgers.
+    /// Runs an action on a topic. If it loads the topic, it runs alone until the counter is known to be above the
+    /// topic's ledgers. `seen` saves the read before the action, and `latest` receives the one after it.
     pub(super) async fn guard_ledger_ids(
         &self,
         name: &TopicName,
         is_loaded: bool,
+        seen: Option<&LedgerCandidate>,
+        latest: &mut Option<StoredTopic>,
         action: impl Future<Output = Result<Effect>>,
     ) -> Result<Effect> {
         let guard = &self.ledger_ids;
@@ -215,7 +226,11 @@ impl BrokerInventory {
             let gone = || TargetError::new(Class::Gone, format!("loading {}", name.subject()), "the topic is gone");
             self.stored(name).await?.ok_or_else(gone)
         };
-        let (mut before, mut turn) = (read().await?, None);
+        let mut before = match seen.and_then(without_cursors) {
+            Some(before) => before,
+            None => read().await?,
+        };
+        let mut turn = None;
         if !is_loaded && !guard.is_above(&before) {
             turn = Some(guard.trial.lock().await);
             before = read().await?;
@@ -242,6 +257,7 @@ impl BrokerInventory {
         if let Ok(Some(after)) = self.stored(name).await {
             guard.compare(name, &before, &after, started);
             effect.iter_mut().for_each(|effect| effect.freed_bytes = before.freed_bytes(&after));
+            *latest = Some(after);
         }
         if let Ok(effect) = &mut effect {
             effect.notes.extend(guard.stop_reason());

@@ -1,6 +1,7 @@
 //! Reads the facts that decide a load, from either live source.
 
 mod isolate;
+mod measure;
 mod release;
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,12 +11,12 @@ use std::time::Duration;
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::Value;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use trimtab_events::internal::load::{
-    Basis, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, ReaderRisk, WakeFacts,
+    Acknowledgements, Basis, LastSize, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, ReaderRisk, WakeFacts,
 };
-use trimtab_events::{Candidate, LedgerCandidate, Scope, Seen, TopicClass};
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Scope, Seen, TopicClass};
 
 use super::broker_settings::BrokerSettings;
 use super::cache::TtlCache;
@@ -26,7 +27,7 @@ use super::source::Source;
 use super::system_bundles::{NamespaceLayout, SystemBundles, shield_one};
 use super::{Admin, BrokerInventory, PulsarAct, PulsarInventory, Settings, allow_list};
 use crate::{Item, Reads, ReadsOf};
-use trimtab_target_api::internal::loading::{Loading, Release};
+use trimtab_target_api::internal::loading::{Loading, Measure, Release};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Listing all topics is expensive, and only a loaded topic gets new cursors or ledgers.
@@ -48,6 +49,8 @@ pub(super) struct LoadCaches {
     /// The system topics whose bundles were checked for neighbours.
     isolated: TtlCache<()>,
     has_several_brokers: TtlCache<bool>,
+    /// Limits the topics that brokers measure, so that the requests about one of them follow each other closely.
+    measuring: Semaphore,
 }
 
 impl LoadCaches {
@@ -77,6 +80,7 @@ impl Default for LoadCaches {
             broker: TtlCache::new(),
             dropped_dedup: Mutex::default(),
             woken: Mutex::default(),
+            measuring: Semaphore::new(measure::WINDOW),
             has_several_brokers: TtlCache::valid_for(TOPICS_VALID_FOR),
             isolated: TtlCache::valid_for(TOPICS_VALID_FOR),
         }
@@ -144,14 +148,14 @@ pub(super) async fn user_topics(items: BoxStream<'_, Result<Item>>) -> Result<Ve
 }
 
 #[derive(Clone, Copy)]
-enum Metadata<'a> {
+pub(super) enum Metadata<'a> {
     Store(&'a PulsarInventory),
     Brokers(&'a BrokerInventory),
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
-    metadata: Metadata<'a>,
+    pub(super) metadata: Metadata<'a>,
     /// `None` if no broker may be asked.
     admin: Option<&'a Admin>,
     caches: &'a LoadCaches,
@@ -234,8 +238,9 @@ impl<'a> Reader<'a> {
         };
         let preloads = shield_one(&mut partitions, exposed, <[_]>::len).first().map(TopicName::subject);
         let (mut is_awake, mut can_release) = (false, true);
-        if self.admin.is_some() {
+        if let Some(admin) = self.admin {
             let boundaries = layout.boundaries(name).await?;
+            admin.homes.set_boundaries(name, boundaries.clone());
             // Every owner of a bundle reads `__change_events`, whose bundle therefore has an owner too.
             let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));
             let is_owned = match bundle {
@@ -313,14 +318,7 @@ impl<'a> Reader<'a> {
                 let Some(admin) = self.admin.filter(|_| contents != Contents::Empty) else {
                     return Ok(recorded_policies(topic, &stored, contents != Contents::Empty));
                 };
-                let broker = self.broker().await?;
-                let system = SystemBundles::new(store.stores(), &name.namespace, broker.as_deref());
-                let assign = async {
-                    let partitions = system.assign_change_events(admin).await?;
-                    self.isolate_change_events(&partitions).await?;
-                    Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
-                };
-                if store.has_no_events.get(&name.namespace, assign).await? && stored.is_empty() {
+                if self.assign(store, admin, &name.namespace).await? && stored.is_empty() {
                     return Ok(Some(OwnPolicies::default()));
                 }
                 admin
@@ -333,6 +331,18 @@ impl<'a> Reader<'a> {
             }
         };
         Ok(Some(admin.own_policies(&name, topic).await?.0))
+    }
+
+    /// Prepares a namespace for requests about its topics. Returns whether its open `__change_events` is empty.
+    async fn assign(self, store: &PulsarInventory, admin: &Admin, namespace: &str) -> Result<bool> {
+        let assign = async {
+            let (broker, (contents, _)) = (self.broker().await?, self.stored(store, namespace).await?);
+            let system = SystemBundles::new(store.stores(), namespace, broker.as_deref());
+            let partitions = system.assign_change_events(admin).await?;
+            self.isolate_change_events(&partitions).await?;
+            Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
+        };
+        store.has_no_events.get(namespace, assign).await
     }
 
     fn scan_asleep(self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
@@ -364,12 +374,13 @@ impl<'a> Reader<'a> {
     async fn forget(self, namespace: &str) {
         self.caches.namespaces.remove(namespace).await;
         self.caches.stored.remove(namespace).await;
+        self.admin.iter().for_each(|admin| admin.homes.forget_owners(namespace));
         match self.metadata {
             Metadata::Store(store) => store.has_no_events.remove(namespace).await,
             Metadata::Brokers(brokers) => {
                 brokers.assigned.remove(namespace).await;
                 // A release can change the bundles.
-                brokers.namespaces.remove(namespace).await;
+                brokers.forget_listing(namespace).await;
             }
         }
     }
@@ -436,6 +447,26 @@ macro_rules! impl_loading {
                     $(self.$cache.remove(namespace).await;)?
                     self.reader().forget(namespace).await;
                 })
+            }
+
+            fn observe_for<'a>(&'a self, decision: &'a Decision) -> Option<BoxFuture<'a, Result<Option<Candidate>>>> {
+                self.reader().observe_for(decision)
+            }
+
+            fn last_size<'a>(
+                &'a self,
+                topic: &'a LedgerCandidate,
+                how: Measure,
+            ) -> BoxFuture<'a, Result<Option<LastSize>>> {
+                self.reader().last_size(topic, how).boxed()
+            }
+
+            fn acknowledgements<'a>(
+                &'a self,
+                topic: &'a LedgerCandidate,
+                cursor: &'a str,
+            ) -> BoxFuture<'a, Result<Option<Acknowledgements>>> {
+                self.reader().acknowledgements(topic, cursor).boxed()
             }
 
             fn set_woken<'a>(&'a self, namespace: &'a str, is_woken: bool) -> BoxFuture<'a, ()> {

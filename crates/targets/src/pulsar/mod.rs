@@ -26,6 +26,7 @@ mod last_ledgers;
 mod ledger_ids;
 mod loading;
 pub(crate) mod metadata;
+mod observation;
 mod policies;
 mod preload;
 pub mod snapshot;

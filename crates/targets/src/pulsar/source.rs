@@ -12,7 +12,7 @@ use super::broker_settings::{BrokerSettings, Difference};
 use super::change_events::Contents;
 use super::inventory::{Brokers, CursorNode, PulsarInventory};
 use super::metadata::managed_ledger_info;
-use super::names::{TopicName, encode};
+use super::names::TopicName;
 use super::subscriptions::CREATED_BY;
 use super::system_bundles::{ExposedBundle, SystemBundles};
 use crate::Inventory;
@@ -78,19 +78,16 @@ impl Source {
         })
     }
 
-    /// A topic's ledgers. Empty if the topic does not exist.
-    pub(super) async fn ledgers(&self, name: &TopicName) -> Result<Vec<LedgerInfo>> {
-        let list =
-            match self {
-                Source::Store(store) => match store.stores().get(&name.path()).await? {
-                    Some((value, _)) => Some(managed_ledger_info(&value).map_err(|e| {
-                        TargetError::new(Class::Invalid, format!("reading {} again", name.subject()), e)
-                    })?),
-                    None => None,
-                },
-                Source::Brokers(brokers) => brokers.stored(name).await?.map(|topic| topic.list),
-            };
-        Ok(list.map(|list| list.ledgers).unwrap_or_default())
+    /// The version of a topic's ledger list, and the ledgers. `None` if the topic does not exist.
+    pub(super) async fn ledgers(&self, name: &TopicName) -> Result<Option<(Seen, Vec<LedgerInfo>)>> {
+        match self {
+            Source::Store(store) => {
+                let Some((value, stat)) = store.stores().get(&name.path()).await? else { return Ok(None) };
+                let invalid = |e| TargetError::new(Class::Invalid, format!("reading {} again", name.subject()), e);
+                Ok(Some((stat.seen(), managed_ledger_info(&value).map_err(invalid)?.ledgers)))
+            }
+            Source::Brokers(brokers) => Ok(brokers.stored(name).await?.map(|topic| (topic.seen, topic.list.ledgers))),
+        }
     }
 
     /// The latest ledgers of a loaded topic, and the state of the last one. `None` if the topic does not exist.
@@ -107,15 +104,6 @@ impl Source {
             Source::Store(store) => store.cursor(name, cursor).await,
             Source::Brokers(brokers) => Ok(brokers.stored(name).await?.and_then(|mut all| all.cursors.remove(cursor))),
         }
-    }
-
-    pub(super) async fn has_cursor(&self, name: &TopicName, cursor: &str) -> Result<bool> {
-        Ok(match self {
-            Source::Store(store) => {
-                store.stores().stat(&format!("{}/{}", name.path(), encode(cursor))).await?.is_some()
-            }
-            Source::Brokers(_) => self.cursor(name, cursor).await?.is_some(),
-        })
     }
 
     /// The id of the attach that created a subscription of a loaded topic, if one did.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trimtab_events::{Candidate, LedgerInfo, Loaded, Position};
+use trimtab_events::{Candidate, LedgerInfo, Loaded, Position, Seen};
 
 use super::act::ActOptions;
 use super::admin::Admin;
@@ -51,11 +51,24 @@ pub(super) enum Load {
 pub(super) struct Visit<'a> {
     pub(super) permit: &'a Permit,
     pub(super) load: Load,
+    /// The latest read of the ledger list.
+    pub(super) list: Option<(Seen, Vec<LedgerInfo>)>,
 }
 
 impl<'a> Visit<'a> {
     pub(super) fn new(permit: &'a Permit) -> Visit<'a> {
-        Visit { permit, load: Load::No }
+        Visit { permit, load: Load::No, list: None }
+    }
+
+    /// The planned ledgers that the topic still lists.
+    async fn remaining(
+        &mut self,
+        source: &Source,
+        name: &TopicName,
+        planned: &HashSet<i64>,
+    ) -> Result<Vec<LedgerInfo>> {
+        self.list = source.ledgers(name).await?;
+        Ok(self.list.iter().flat_map(|(_, list)| list).filter(|info| planned.contains(&info.id)).cloned().collect())
     }
 
     /// Notes the result of a request that loads the topic. A topic that the broker does not know must not be unloaded,
@@ -90,11 +103,6 @@ impl<'a> Visit<'a> {
     }
 }
 
-/// The planned ledgers that the topic still lists.
-async fn remaining(source: &Source, name: &TopicName, planned: &HashSet<i64>) -> Result<Vec<LedgerInfo>> {
-    Ok(source.ledgers(name).await?.into_iter().filter(|info| planned.contains(&info.id)).collect())
-}
-
 /// Trims, and waits until the metadata shows that the ledgers are gone. Returns those that remain after the timeout.
 pub(super) async fn trim_and_wait(
     admin: &Admin,
@@ -109,14 +117,14 @@ pub(super) async fn trim_and_wait(
     let mut wait = times.look_every;
     visit.note(admin.trim(name, visit.permit).await)?;
     loop {
-        let listed = remaining(source, name, &planned).await?;
+        let listed = visit.remaining(source, name, &planned).await?;
         if listed.is_empty() || started.elapsed() + wait > times.settle {
             return Ok(listed.iter().map(|info| info.id).collect());
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(Duration::from_secs(1));
         if retry != Retry::Never
-            && let Some(last) = remaining(source, name, &planned).await?.last()
+            && let Some(last) = visit.remaining(source, name, &planned).await?.last()
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;
@@ -131,7 +139,7 @@ pub(super) async fn trim_and_wait(
 }
 
 /// Whether every subscription has acknowledged a whole ledger. An earlier unload would interrupt the expiry.
-async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -> bool {
+pub(super) async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -> bool {
     let Some(entries) = ledger.entries else { return false };
     let end = Position { ledger: ledger.id, entry: entries - 1 };
     admin.read_cursors(name).await.is_ok_and(|cursors| cursors.values().all(|cursor| cursor.mark_delete >= end))
@@ -151,8 +159,8 @@ async fn unload_for(
 ) -> (bool, Option<String>) {
     let unloaded = async {
         let mut connected = admin.topic_stats(name, checked).await?;
-        if let Some(permit) =
-            action.filter(|_| connected.delivered > 0 || connected.producers + connected.consumers > 0)
+        if let Some(permit) = action
+            .filter(|_| connected.delivered + connected.received > 0 || connected.producers + connected.consumers > 0)
         {
             note_clients(permit);
         }

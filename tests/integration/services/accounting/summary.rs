@@ -26,7 +26,7 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
     let cli = cluster.cli(Store::Sqlite, "");
 
     let plan = cli.plan(&[]);
-    assert_eq!((parts(&plan), &plan["totals"]["unknown"]), ([2000, 1000, 7000, 5000], &json!(1)));
+    assert_eq!((parts(&plan), &plan["totals"]["unknown"]), ([2000, 2000, 7000, 5000], &json!(1)));
     let holders = json!({
         "persistent://t/known/__offsets?subscription=leftover": 4000,
         "persistent://t/known/partly-read?subscription=reader": 3000,
@@ -39,7 +39,13 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
         let out = text(&cli, &[command, &["--namespace", "t/unknown"]].concat()).exits(0).out;
         assert!(out.contains("4.9 KiB  not evaluated") && out.contains("--ask-brokers"), "{out}");
         assert!(!out.to_lowercase().contains("nothing to reclaim") && !out.contains("no action was needed"), "{out}");
-        assert_eq!(cli.succeed(command).json()["accounting"], plan["accounting"], "{command:?}");
+        let mut expected = plan["accounting"].clone();
+        // Only a plan reads the last ledger of `__change_events`, which no decision needs.
+        if command != ["plan"] {
+            (expected["scanned_bytes"], expected["retained_bytes"], expected["unmeasured_ledgers"]) =
+                (json!(15_000), json!(1000), json!(2));
+        }
+        assert_eq!(cli.succeed(command).json()["accounting"], expected, "{command:?}");
     }
     assert_eq!(["t/known/partly-read", "t/unknown/orders"].map(|t| cluster.ledgers(t)), [12..16, 40..45]);
 }

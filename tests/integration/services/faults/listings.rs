@@ -154,7 +154,7 @@ fn node_missing_from_listing_is_not_treated_as_deleted() {
         (&cursors, Op::GetChildren2, names(0, false), false),
         (&cursors, Op::GetChildren2, ZkFault::Error(NO_NODE), true),
         (&cursor, Op::GetData, ZkFault::Error(NO_NODE), true),
-        (&cursor, Op::GetData, ZkFault::Error(NO_AUTH), false),
+        (&cursor, Op::GetData, ZkFault::Error(NO_AUTH), true),
         // A missing or unreadable parent.
         ("/admin/policies/faults/n0000", Op::GetData, ZkFault::Error(NO_NODE), true),
         ("/admin/policies/faults/n0000", Op::GetData, ZkFault::Error(NO_AUTH), false),

@@ -26,7 +26,7 @@ fn seed(zookeeper: &ZooKeeper, action: Action) -> Cluster {
 
 fn sweep_pulsar(cluster: &Cluster, action: Action) {
     cluster.register_broker();
-    let (tripwire, mut config) = (Tripwire::default(), cluster.config());
+    let (tripwire, mut config) = (Tripwire::also_before_intent("/internal-info"), cluster.config());
     let servers = [(Protocol::ZooKeeper, cluster.metadata_url()), (Protocol::PulsarAdmin, cluster.admin_url())];
     let _proxies = servers.map(|(protocol, url)| {
         let address = url.split('/').nth(2).unwrap();

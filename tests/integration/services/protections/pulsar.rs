@@ -209,6 +209,13 @@ impl Cluster {
         self.broker.paths(part)
     }
 
+    /// The path of each metadata request since the last call.
+    pub(crate) fn take_metadata_requests(&self) -> Vec<String> {
+        let requests = self.proxy.record().requests();
+        self.proxy.record().clear();
+        requests.into_iter().flat_map(|request| request.paths).collect()
+    }
+
     pub(crate) fn reject_next_trim(&self, topic: &str) {
         self.broker.fail(&format!("/persistent/{topic}/trim"), 403, 1);
     }

@@ -5,6 +5,7 @@ mod loads;
 mod preload;
 mod questions;
 mod replication;
+mod requests;
 mod splits;
 
 use serde_json::{Value, json};

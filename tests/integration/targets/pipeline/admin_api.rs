@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{PlanItem, Verdict};
 use trimtab_policy::not_evaluated;
 use trimtab_tests::http::request;
@@ -44,6 +45,11 @@ fn stays_within(item: &PlanItem, reference: &PlanItem) -> bool {
     let Some((allowed, due)) = action(reference) else { return false };
     (verdict == allowed || (verdict, allowed) == (Verdict::Trim, Verdict::ExpireThenTrim))
         && ledgers.iter().all(|id| due.contains(id))
+}
+
+/// Whether `item` says that it may free all ledgers of `reference`.
+fn announces(item: &PlanItem, reference: &PlanItem) -> bool {
+    LoadEffects::of(&item.reasons).through_ledger >= reference.ledgers.last().copied()
 }
 
 /// The stored ledger list of each topic. A broker that loads a topic adds a ledger to it.
@@ -107,6 +113,9 @@ pub(super) fn admin_api_plan_matches_zookeeper_or_reports_the_gap(fixture: &Fixt
         }
         match (not_evaluated(&item.reasons), action(item)) {
             (Some((reason, _)), _) => gaps.entry(&reason.rule).or_default().push(subject),
+            (None, Some((verdict, _))) if verdict == reference.verdict && announces(item, reference) => {
+                same_actions += 1
+            }
             (None, own) if own != action(reference) => fail("the difference is not reported"),
             (None, Some(_)) => same_actions += 1,
             (None, None) => same_without_action += 1,
@@ -121,7 +130,7 @@ pub(super) fn admin_api_plan_matches_zookeeper_or_reports_the_gap(fixture: &Fixt
     let topics = SeededCluster::topics();
     assert!(topics.iter().all(|(topic, _)| zookeeper.contains_key(topic)), "{:?}", zookeeper.keys());
     let due = topics.iter().filter(|(_, fate)| matches!(fate, Fate::Trim(_) | Fate::ExpireThenTrim(_))).count();
-    assert!(same_actions * 4 >= due * 3, "only {same_actions} of {due} actions are the same; gaps: {gaps:#?}");
+    assert!(same_actions * 100 >= due * 99, "only {same_actions} of {due} actions are the same; gaps: {gaps:#?}");
     // These topics override their namespace's retention.
     assert_eq!(api[&full_name("topical/short")].verdict, Verdict::Trim);
     assert_eq!(api[&full_name("topical/long")].verdict, Verdict::Keep);

@@ -116,7 +116,12 @@ pub(super) fn apply_executes_only_unchanged_items_of_the_plan(fixture: &Fixture)
 }
 
 fn comparable_items(plan: &Value) -> BTreeMap<String, Value> {
-    let of = |item: &Value| json!([item["verdict"], item["ledgers"], item["bytes"], item["reasons"], item["holder"]]);
+    let of = |item: &Value| {
+        // Only a live plan reads a cursor again to count its individual acknowledgements.
+        let reasons =
+            Vec::from_iter(item["reasons"].as_array().unwrap().iter().filter(|it| it["rule"] != "unacknowledged"));
+        json!([item["verdict"], item["ledgers"], item["bytes"], reasons, item["holder"]])
+    };
     plan["items"].as_array().unwrap().iter().map(|i| (i["subject"].as_str().unwrap().to_owned(), of(i))).collect()
 }
 

@@ -1,17 +1,16 @@
 //! Applies the load rules to one pass over a shard: which requests the pass may send, and which actions it proposes.
 
-use std::collections::VecDeque;
-
-use futures::stream::{BoxStream, Fuse, StreamExt};
 use trimtab_events::internal::load::LoadFacts;
 use trimtab_events::{Candidate, Decision, Loaded, Reason, Scope, TopicClass};
 use trimtab_policy::internal::load::{
-    admit, check_load, consent_warning, describe_threats, explain_unread, is_held, is_namespace_held,
+    admit, check_load, consent_warning, describe_threats, explain_unread, is_held, is_namespace_held, report_left_over,
 };
 use trimtab_policy::{Context, PROTECTED, Policy, Violation};
 use trimtab_state::internal::wakes::{Access, Wakes};
-use trimtab_target_api::internal::loading::{Loading, namespace_of, scan_asleep};
-use trimtab_target_api::{Inventory, Item, ReadsOf, TargetError};
+use trimtab_target_api::internal::loading::{Loading, Measure, namespace_of, scan_asleep};
+use trimtab_target_api::{Inventory, ReadsOf, TargetError};
+
+use super::items::{Items, Measurer};
 
 pub(crate) struct Loads<'a> {
     inventory: &'a dyn Inventory,
@@ -26,32 +25,6 @@ pub(crate) struct Loads<'a> {
     pub(crate) warnings: Vec<String>,
     /// The first request that failed.
     pub(crate) failure: Option<TargetError>,
-}
-
-/// The items of a pass.
-pub(crate) struct Items<'a> {
-    stream: Fuse<BoxStream<'a, Result<Item, TargetError>>>,
-    ahead: VecDeque<Result<Item, TargetError>>,
-    /// False for a snapshot, which must not be read into memory.
-    is_live: bool,
-}
-
-impl Items<'_> {
-    pub(crate) async fn next(&mut self) -> Option<Result<Item, TargetError>> {
-        if self.ahead.is_empty() { self.stream.next().await } else { self.ahead.pop_front() }
-    }
-
-    /// Reads on while `requests` runs. The reads in flight hold the rate limits that it waits for.
-    pub(crate) async fn during<T>(&mut self, requests: impl Future<Output = T>) -> T {
-        let mut requests = std::pin::pin!(requests);
-        loop {
-            tokio::select! {
-                biased;
-                result = &mut requests => return result,
-                Some(item) = self.stream.next(), if self.is_live => self.ahead.push_back(item),
-            }
-        }
-    }
 }
 
 /// Releases the namespaces that passes have woken. Call it after their [`Loads`] are dropped.
@@ -102,7 +75,17 @@ impl<'a> Loads<'a> {
             true => scan_asleep(self.inventory, shard, scope, reads),
             false => self.inventory.scan(shard, scope, reads),
         };
-        Items { stream: stream.fuse(), ahead: VecDeque::new(), is_live: !shard.is_empty() }
+        Items::new(stream, !shard.is_empty())
+    }
+
+    /// Reads what only a plan reports. `None` if the target has nothing of the kind.
+    pub(crate) fn measurer(&self, context: &'a Context<'a>) -> Option<Measurer<'a>> {
+        let how = match self.current.as_ref().and_then(|(_, access)| access.as_ref()).filter(|_| !self.is_partial()) {
+            None => Measure::Metadata,
+            Some(access) if access.facts.is_awake => Measure::AnyTopic,
+            Some(_) => Measure::IdleNamespace,
+        };
+        Some(Measurer { loading: self.inventory.loading()?, how, policy: self.policy, context })
     }
 
     async fn access(
@@ -136,6 +119,12 @@ impl<'a> Loads<'a> {
             && (topic.ledgers.is_not_read() || lacks_policies)
         {
             explain_unread(decision, topic, why, policy, context);
+        }
+        if let (Some(why), Some((_, Some(access))), true, [decision]) =
+            (&self.stays_asleep, &self.current, is_topic, &mut *decisions)
+            && access.facts.namespace.omitted_local_cluster().is_some()
+        {
+            report_left_over(decision, topic, why);
         }
         let checks_hold =
             self.checks_holds && is_topic && topic.class == TopicClass::User && is_held(topic, policy, context);

@@ -29,7 +29,7 @@ impl Admin {
         if system_topic.base() == SYSTEM[0] {
             let mut starts = self.urls.clone();
             if starts.is_empty() {
-                starts.extend(self.registered.lock().await.first().cloned());
+                starts.extend(self.addresses().await?.into_iter().next());
             }
             let is_redirected = starts.iter().all(|url| url.origin() != answer.url.origin());
             self.homes.record(&system_topic.namespace, &answer.url, is_redirected, &stats);
@@ -62,6 +62,7 @@ impl Admin {
         bundle: &str,
         next: Option<&str>,
     ) -> Result<()> {
+        self.homes.forget_owners(namespace);
         let query = next.map(|broker| format!("?destinationBroker={}", percent(broker))).unwrap_or_default();
         let path = format!("namespaces/{namespace}/{bundle}/unload{query}");
         self.expect_success(Method::PUT, &path, format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)

@@ -1,4 +1,4 @@
-//! Sends the requests about a namespace's topics to the owner of its `__change_events`.
+//! Sends a request about a topic to its owner, or else to the *home*: the owner of the namespace's `__change_events`.
 //!
 //! Any broker that gets such a request opens a reader of that topic, also if it only redirects, and closes it only when
 //! it loses its last bundle of the namespace. A reader that stays preloads the bundle when its owner leaves.
@@ -10,8 +10,17 @@ use std::time::{Duration, Instant};
 use reqwest::Url;
 use serde_json::Value;
 
+use super::Answer;
+use super::inventory::LOAD_STATE;
+use crate::pulsar::names::decode;
+
 /// Longer than an action. Scans and actions renew the entry when they assign the bundle.
 const VALID_FOR: Duration = Duration::from_secs(300);
+
+/// A broker gets requests for this long after it has answered as an owner. Without a bundle, it would open a new reader.
+const OWNER_VALID_FOR: Duration = Duration::from_secs(10);
+/// The resources that only a topic's owner serves.
+const SERVED_BY_OWNER: [&str; 4] = ["trim", "stats", "internalStats", "unload"];
 
 #[derive(Clone)]
 enum Home {
@@ -20,12 +29,75 @@ enum Home {
     UnreachableSoleReader,
 }
 
+/// What answers have shown about the bundles of one namespace.
+struct Owners {
+    boundaries: Vec<u32>,
+    renewed: Instant,
+    /// By the bundle's lower boundary.
+    bundles: HashMap<u32, Url>,
+    /// When each broker last answered as an owner.
+    confirmed: HashMap<String, Instant>,
+}
+
+/// Where a request starts.
+pub(super) struct Route {
+    /// In the order in which they are tried.
+    pub(super) brokers: Vec<Url>,
+    pub(super) path: String,
+    namespace: String,
+    bundle: Option<u32>,
+    is_served_by_owner: bool,
+}
+
 #[derive(Default)]
-pub(super) struct Homes(Mutex<HashMap<String, (Home, Instant)>>);
+pub(in crate::pulsar) struct Homes {
+    homes: Mutex<HashMap<String, (Home, Instant)>>,
+    owners: Mutex<HashMap<String, Owners>>,
+}
 
 impl Homes {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, (Home, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn owners(&self) -> MutexGuard<'_, HashMap<String, Owners>> {
+        self.owners.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets the owner of one topic stand for its bundle. Outdated boundaries only cost redirects.
+    pub(in crate::pulsar) fn set_boundaries(&self, namespace: &str, boundaries: Vec<u32>) {
+        let mut all = self.owners();
+        all.retain(|_, owners| owners.renewed.elapsed() < VALID_FOR);
+        let (bundles, confirmed) = all.remove(namespace).map(|old| (old.bundles, old.confirmed)).unwrap_or_default();
+        all.insert(namespace.to_owned(), Owners { boundaries, renewed: Instant::now(), bundles, confirmed });
+    }
+
+    /// Call it when the namespace's bundles may have been unloaded.
+    pub(in crate::pulsar) fn forget_owners(&self, namespace: &str) {
+        self.owners().get_mut(namespace).into_iter().for_each(|owners| owners.confirmed.clear());
+    }
+
+    /// Learns from the answer to a routed request, or from its absence.
+    pub(super) fn learn(&self, route: &Route, answer: Option<&Answer>) {
+        let mut all = self.owners();
+        let Some((owners, bundle)) = all.get_mut(&route.namespace).zip(route.bundle) else { return };
+        match answer.filter(|answer| matches!(answer.status.as_u16(), 200..300 | 404)) {
+            Some(answer) if route.is_served_by_owner => {
+                owners.renewed = Instant::now();
+                owners.bundles.insert(bundle, answer.url.clone());
+                owners.confirmed.insert(answer.url.authority().to_owned(), owners.renewed);
+            }
+            Some(_) => {}
+            None => drop(owners.bundles.remove(&bundle)),
+        }
+    }
+
+    /// `None` behind a proxy or load balancer.
+    pub(in crate::pulsar) fn home(&self, namespace: &str) -> Option<Url> {
+        match self.lock().get(namespace)? {
+            (Home::At(home), since) if since.elapsed() < VALID_FOR => Some(home.clone()),
+            _ => None,
+        }
     }
 
     /// Records the answer to a request about `__change_events`. A proxy or load balancer is no home.
@@ -46,20 +118,35 @@ impl Homes {
         matches!(self.lock().get(namespace), Some((Home::UnreachableSoleReader, _)))
     }
 
-    /// The broker at which a request starts, and the path for it.
-    pub(super) fn route(&self, path: &str) -> Option<(Url, String)> {
-        let topic = path.strip_prefix("persistent/").or_else(|| path.strip_prefix(super::inventory::LOAD_STATE))?;
+    /// `None` if the request can start at any broker, or if the home is unknown.
+    pub(super) fn route(&self, path: &str) -> Option<Route> {
+        let topic = path.strip_prefix("persistent/").or_else(|| path.strip_prefix(LOAD_STATE))?;
         let (end, _) = topic.match_indices('/').nth(1)?;
-        let (namespace, local) = (&topic[..end], &topic[end + 1..]);
-        if local.starts_with("__change_events") || local.starts_with("partitioned?") {
+        let (namespace, rest) = (&topic[..end], &topic[end + 1..]);
+        let (local, resource) = rest.split_once('/').unwrap_or((rest, ""));
+        // The other requests about `__change_events` find the home.
+        if (local.starts_with("__change_events") && rest != "__change_events/internalStats")
+            || local.starts_with("partitioned?")
+        {
             return None;
         }
-        let (Home::At(home), _) = self.lock().get(namespace).filter(|(_, since)| since.elapsed() < VALID_FOR)?.clone()
-        else {
-            return None;
-        };
-        // The broker then takes a bundle without an owner itself, instead of redirecting to the leader.
-        Some((home, format!("{path}{}authoritative=true", if path.contains('?') { '&' } else { '?' })))
+        let home = self.home(namespace)?;
+        let hash = decode(local).map(|local| crc32fast::hash(format!("persistent://{namespace}/{local}").as_bytes()));
+        let all = self.owners();
+        let owners = all.get(namespace);
+        let bundle = owners.and_then(|owners| owners.boundaries.iter().copied().rfind(|start| Some(*start) <= hash));
+        let owner = owners.and_then(|owners| {
+            let owner = owners.bundles.get(&bundle?).filter(|owner| owner.origin() != home.origin())?;
+            (owners.confirmed.get(owner.authority())?.elapsed() < OWNER_VALID_FOR).then(|| owner.clone())
+        });
+        Some(Route {
+            brokers: owner.into_iter().chain([home]).collect(),
+            // The broker then takes a bundle without an owner itself, instead of redirecting to the leader.
+            path: format!("{path}{}authoritative=true", if path.contains('?') { '&' } else { '?' }),
+            namespace: namespace.to_owned(),
+            bundle,
+            is_served_by_owner: path.starts_with(LOAD_STATE) || SERVED_BY_OWNER.contains(&resource),
+        })
     }
 }
 

@@ -125,18 +125,25 @@ impl Admin {
         self.describe_topic(None, name, "internal-info").await
     }
 
-    /// Whether `owner` may be asked for [`Admin::offline_totals`]. Before 5.0, that request blocks one of the broker's
-    /// managed ledger threads for 60 s if the topic has a cursor, and so stalls other topics.
+    /// Whether `owner` may be asked for the [`Admin::offline_totals`] of a topic with a cursor. Before 5.0, that request
+    /// blocks one of the broker's managed ledger threads for 60 s, and so stalls other topics.
     ///
     /// Source: `ManagedLedgerFactoryImpl.calculateCursorBacklogs` of Pulsar 4.2 and 5.0.
-    pub(in crate::pulsar) async fn can_report_offline_totals(&self, owner: &Url) -> Result<bool> {
+    pub(in crate::pulsar) async fn can_report_offline_totals(&self, owner: &Url, namespace: &str) -> Result<bool> {
         let read = async {
             let answer = self.get_patiently(Some(owner), VERSION, "reading the broker's version", Checked::No).await?;
             Ok(parse_release(&String::from_utf8_lossy(&answer.body)).filter(|_| answer.status.is_success()))
         };
-        // During an upgrade, the brokers run different releases.
-        let release = self.release.get(&owner.origin().ascii_serialization(), Box::pin(read)).await?;
-        Ok(release.is_some_and(|(major, _)| major >= 5))
+        // During an upgrade, the brokers run different releases, and a proxy can choose another one for each request.
+        let origin = owner.origin().ascii_serialization();
+        if self.release.get(&origin, read).await?.is_none_or(|(major, _)| major < 5) {
+            return Ok(false);
+        }
+        let is_one_broker = async {
+            let brokers = self.list_brokers().await.unwrap_or_default();
+            Ok(brokers.len() == 1 || brokers.iter().any(|id| super::homes::is_address_of(owner, id)))
+        };
+        Ok(self.homes.home(namespace).is_some() || self.is_one_broker.get(&origin, is_one_broker).await?)
     }
 
     /// Has a broker read the topic's last ledger from BookKeeper. The inner error concerns only this topic.

@@ -1,5 +1,7 @@
 //! Admin API calls that read settings and policies. None of them loads a user's topic.
 
+use std::time::Duration;
+
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -67,6 +69,11 @@ pub(in crate::pulsar) fn parse_release(version: &str) -> Option<(u32, u32)> {
 impl Admin {
     async fn get_json<T: DeserializeOwned>(&self, path: &str, what: String) -> Result<T> {
         self.expect_success(Method::GET, path, what.clone(), Checked::No).await?.decode(&what)
+    }
+
+    /// As current as [`Admin::get_json`], with one request for concurrent callers.
+    async fn get_shared(&self, path: &str, what: String) -> Result<Value> {
+        self.shared.get_within(path, Duration::ZERO, self.get_json(path, what)).await
     }
 
     /// The policies that a topic sets for itself. A local policy takes precedence over a global one.
@@ -199,7 +206,7 @@ impl Admin {
 
     /// The policies of a namespace as the broker has them. Null if the answer is empty.
     pub(crate) async fn namespace_policies(&self, namespace: &str) -> Result<Value> {
-        self.get_json(&format!("namespaces/{namespace}"), format!("reading the policies of {namespace}")).await
+        self.get_shared(&format!("namespaces/{namespace}"), format!("reading the policies of {namespace}")).await
     }
 
     /// The runtime settings of one broker, or of the first that answers. Needs a superuser.
@@ -232,7 +239,7 @@ impl Admin {
     /// Whether the broker shows that a system topic has no entries, compacted ones included.
     pub(crate) async fn is_empty(&self, system_topic: &TopicName) -> bool {
         let what = format!("reading the internal statistics of {}", system_topic.subject());
-        let stats = self.get_json::<Value>(&format!("{}/internalStats", system_topic.admin_path()), what).await;
+        let stats = self.get_shared(&format!("{}/internalStats", system_topic.admin_path()), what).await;
         stats.is_ok_and(|stats| stats["numberOfEntries"] == 0 && stats["compactedLedger"]["ledgerId"] == -1)
     }
 }

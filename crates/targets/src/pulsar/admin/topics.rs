@@ -22,6 +22,10 @@ pub(crate) struct TopicStats {
     pub(crate) open_transactions: Option<i64>,
     /// Messages sent to consumers since the topic was loaded, including consumers that have left.
     pub(crate) delivered: u64,
+    /// Messages received since the topic was loaded.
+    pub(crate) received: u64,
+    /// The size of all ledgers, including the open one.
+    pub(crate) bytes: Option<u64>,
 }
 
 /// The statistics of a subscription, from the broker's memory.
@@ -111,6 +115,9 @@ struct RawStats {
     #[serde(default)]
     msg_out_counter: u64,
     #[serde(default)]
+    msg_in_counter: u64,
+    storage_size: Option<i64>,
+    #[serde(default)]
     publishers: Vec<serde_json::Value>,
     #[serde(default)]
     subscriptions: HashMap<String, SubscriptionStats>,
@@ -174,6 +181,8 @@ impl Admin {
             subscriptions: raw.subscriptions,
             open_transactions: raw.ongoing_txn_count,
             delivered: raw.msg_out_counter,
+            received: raw.msg_in_counter,
+            bytes: raw.storage_size.and_then(|bytes| bytes.try_into().ok()),
         })
     }
 

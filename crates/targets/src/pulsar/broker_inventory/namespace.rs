@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::OnceCell;
+use trimtab_events::internal::v1::Gap;
 use trimtab_events::{Evidence, Retention, TopicClass};
 
 use super::BrokerInventory;
+use super::topic::OwnLevel;
 use crate::pulsar::Admin;
 use crate::pulsar::assemble::Settings;
 use crate::pulsar::broker_settings::BrokerSettings;
@@ -16,6 +19,9 @@ use crate::pulsar::names::{SYSTEM, TopicName, percent};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::{NamespaceLayout, SystemBundles, SystemTopic};
 use trimtab_target_api::{Class, Result, TargetError};
+
+/// How long actions use one list of a namespace's topics, which can have megabytes.
+pub(super) const LISTING_VALID_FOR: Duration = Duration::from_secs(60);
 
 /// A namespace as a broker has listed it.
 pub(in crate::pulsar) struct ListedNamespace {
@@ -50,12 +56,24 @@ pub(in crate::pulsar) struct Prepared {
 impl BrokerInventory {
     /// Lists a namespace. None of these requests assigns a bundle or opens a topic.
     pub(in crate::pulsar) async fn list_namespace(&self, name: &str) -> Result<ListedNamespace> {
-        self.pace.acquire().await;
+        self.describe_namespace(name, &*self.listing(name, Duration::ZERO).await?).await
+    }
+
+    /// The names of a namespace's topics, as of at most `age` ago.
+    pub(super) async fn listing(&self, name: &str, age: Duration) -> Result<Arc<BTreeSet<String>>> {
+        let read = async {
+            self.pace.acquire().await;
+            Ok(Arc::new(self.admin.list_topics(name).await?.into_iter().collect()))
+        };
+        self.listings.get_within(name, age, read).await
+    }
+
+    async fn describe_namespace(&self, name: &str, listing: &BTreeSet<String>) -> Result<ListedNamespace> {
         let (mut topics, mut invalid) = (Vec::new(), Vec::new());
-        for subject in self.admin.list_topics(name).await? {
-            match TopicName::of_subject(&subject).filter(|topic| topic.namespace == name) {
+        for subject in listing {
+            match TopicName::of_subject(subject).filter(|topic| topic.namespace == name) {
                 Some(topic) => topics.push(topic),
-                None => invalid.push(subject),
+                None => invalid.push(subject.clone()),
             }
         }
         topics.sort_unstable_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
@@ -86,7 +104,31 @@ impl BrokerInventory {
 
     /// A recent listing, which the reads of a burst of actions share.
     pub(in crate::pulsar) async fn namespace(&self, name: &str) -> Result<Arc<ListedNamespace>> {
-        self.namespaces.get(name, async { self.list_namespace(name).await.map(Arc::new) }).await
+        let read = async {
+            let started = tokio::time::Instant::now();
+            let mut listing = self.listing(name, LISTING_VALID_FOR).await?;
+            // Which topics get preloaded depends on the list, unless `__change_events` exists without partitions.
+            if !listing.contains(&format!("persistent://{name}/{}", SYSTEM[0])) {
+                listing = self.listing(name, started.elapsed()).await?;
+            }
+            self.describe_namespace(name, &listing).await.map(Arc::new)
+        };
+        self.namespaces.get(name, read).await
+    }
+
+    /// As [`BrokerInventory::namespace`], but listed again if a partition is newer than the list of partitioned topics.
+    pub(super) async fn namespace_with(&self, topic: &TopicName) -> Result<Arc<ListedNamespace>> {
+        let namespace = self.namespace(&topic.namespace).await?;
+        if topic.partition.is_none() || namespace.partitioned.contains(&topic.base_subject()) {
+            return Ok(namespace);
+        }
+        self.forget_listing(&topic.namespace).await;
+        self.namespace(&topic.namespace).await
+    }
+
+    pub(in crate::pulsar) async fn forget_listing(&self, name: &str) {
+        self.listings.remove(name).await;
+        self.namespaces.remove(name).await;
     }
 
     /// Assigns the bundles of `__change_events`, which any request about a topic makes the broker open. Call it before
@@ -182,9 +224,12 @@ impl ListedNamespace {
     }
 
     /// The policies that a topic sets for itself.
-    pub(super) async fn topic_level(&self, name: &TopicName, prepared: &Prepared) -> TopicLevel {
+    pub(super) async fn topic_level(&self, name: &TopicName, prepared: &Prepared, own: OwnLevel) -> TopicLevel {
         if name.class != TopicClass::User || !prepared.may_have_topic_policies {
             return TopicLevel::Known(Arc::default());
+        }
+        if own == OwnLevel::LeftToConfirmation {
+            return TopicLevel::Unknown(Gap::ChangeEventsOpen.to_string());
         }
         match self.topic_policies.get(name.base(), self.admin.topic_policies(name)).await {
             Ok(own) => TopicLevel::Known(Arc::new([(name.base_subject(), own)].into())),

@@ -1,5 +1,8 @@
 //! Reads one topic without loading it.
 
+use std::time::Duration;
+
+use reqwest::Url;
 use trimtab_events::internal::v1::{Delayed, Gap};
 use trimtab_events::{CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, Seen, TopicClass};
 
@@ -7,11 +10,21 @@ use super::namespace::ListedNamespace;
 use super::stored::StoredTopic;
 use super::{BrokerInventory, last_ledger};
 use crate::ReadsOf;
-use crate::pulsar::admin::inventory::LoadState;
+use crate::pulsar::admin::inventory::{LoadState, OfflineTotals};
 use crate::pulsar::assemble::{self, Settings};
 use crate::pulsar::names::TopicName;
 use crate::pulsar::policies::{self, TopicLevel};
 use trimtab_target_api::{Class, Result, TargetError};
+
+/// Topics that fail within this time share one list of their namespace.
+const LISTING_DELAY: Duration = Duration::from_millis(250);
+
+/// Whether a read includes the topic's own policies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::pulsar) enum OwnLevel {
+    Read,
+    LeftToConfirmation,
+}
 
 /// The result of a read that reached a working broker.
 pub(super) enum Found<T> {
@@ -19,6 +32,8 @@ pub(super) enum Found<T> {
     Deleted,
     /// The broker cannot read this topic's metadata.
     Unreadable(TargetError),
+    /// The metadata was read, but the owner did not answer.
+    OwnerFailed(T, TargetError),
 }
 
 impl<T> Found<T> {
@@ -27,7 +42,7 @@ impl<T> Found<T> {
         match self {
             Found::Topic(topic) => Ok(Some(topic)),
             Found::Deleted => Ok(None),
-            Found::Unreadable(e) => Err(e),
+            Found::Unreadable(e) | Found::OwnerFailed(_, e) => Err(e),
         }
     }
 }
@@ -48,8 +63,8 @@ impl BrokerInventory {
         let mut stored = self.admin.internal_info(name).await?;
         if stored.as_ref().is_err_and(|e| matches!(e.class(), Class::Transient | Class::Gone)) {
             // A broker answers 500 for a missing topic, and for a cursor that is deleted during the request.
-            self.pace.acquire().await;
-            if !self.admin.list_topics(&name.namespace).await?.contains(&name.subject()) {
+            tokio::time::sleep(LISTING_DELAY).await;
+            if !self.listing(&name.namespace, LISTING_DELAY).await?.contains(&name.subject()) {
                 return Ok(Found::Deleted);
             }
             stored = self.admin.internal_info(name).await?;
@@ -64,10 +79,11 @@ impl BrokerInventory {
         namespace: &ListedNamespace,
         name: &TopicName,
         reads: ReadsOf<'_>,
+        own: OwnLevel,
     ) -> Result<Found<LedgerCandidate>> {
         let prepared = self.prepare(namespace).await?;
         let stored = match self.read_stored(name).await? {
-            Found::Topic(stored) => stored,
+            Found::Topic(stored) | Found::OwnerFailed(stored, _) => stored,
             Found::Deleted => return Ok(Found::Deleted),
             Found::Unreadable(e) => return Ok(Found::Unreadable(e)),
         };
@@ -76,10 +92,17 @@ impl BrokerInventory {
             let (partitions, shadow) = namespace.partitioned_metadata(name).await?;
             (*count, topic.shadow) = (partitions, topic.shadow || shadow);
         }
-        let level = namespace.topic_level(name, prepared).await;
+        let level = namespace.topic_level(name, prepared, own).await;
         topic.policies = policies::effective(&namespace.policies, &level, name, &prepared.settings);
         if name.class == TopicClass::User && !stored.list.ledgers.is_empty() && reads(&topic).last {
-            (topic.last, topic.loaded) = self.read_last_ledger(name, &stored).await?;
+            (topic.last, topic.loaded) = match self.read_last_ledger(name, &stored).await {
+                Ok(state) => state,
+                Err(e) => {
+                    let why = e.to_string();
+                    (topic.last, topic.loaded) = (last_ledger::unknown(&why), Loaded::Unknown { why });
+                    return Ok(Found::OwnerFailed(topic, e));
+                }
+            };
         }
         let has_subscription = topic.cursors.present().into_iter().flatten().any(|cursor| cursor.kind.expires());
         if topic.loaded == Loaded::Yes && has_subscription && reads(&topic).subscribers {
@@ -101,18 +124,29 @@ impl BrokerInventory {
         };
         let last = match last_ledger::from_metadata(stored) {
             Some(last) => last,
-            None if !self.admin.can_report_offline_totals(&owner).await? => LastLedger::omitted(),
-            None => {
-                self.pace.acquire().await;
-                // The owner drops its cached totals when it loads the topic. Other brokers keep theirs for 10 minutes.
-                match self.admin.offline_totals(&owner, name).await? {
-                    Ok(totals) => last_ledger::from_totals(stored, &totals),
-                    Err(e) => last_ledger::unknown(&e.to_string()),
-                }
-            }
+            None => match self.read_totals(&owner, name, !stored.cursors.is_empty()).await? {
+                None => LastLedger::omitted(),
+                Some(Ok(totals)) => last_ledger::from_totals(stored, &totals),
+                Some(Err(e)) => last_ledger::unknown(&e.to_string()),
+            },
         };
         let loaded = if last == LastLedger::Open { Loaded::LeftOver } else { Loaded::No };
         Ok((last, loaded))
+    }
+
+    /// `None` if the request is not safe. The owner drops its cached totals when it loads the topic, whereas other
+    /// brokers keep theirs for 10 minutes.
+    pub(in crate::pulsar) async fn read_totals(
+        &self,
+        owner: &Url,
+        name: &TopicName,
+        has_cursors: bool,
+    ) -> Result<Option<Result<OfflineTotals>>> {
+        if has_cursors && !self.admin.can_report_offline_totals(owner, &name.namespace).await? {
+            return Ok(None);
+        }
+        self.pace.acquire().await;
+        self.admin.offline_totals(owner, name).await.map(Some)
     }
 
     /// Reads a topic for a scan, without a deduplication cursor that its broker would delete.
@@ -122,10 +156,16 @@ impl BrokerInventory {
         name: &TopicName,
         reads: ReadsOf<'_>,
     ) -> Result<Option<LedgerCandidate>> {
-        let mut topic = match self.read_topic(namespace, name, reads).await {
-            Ok(Found::Topic(topic)) => topic,
+        let mut found = self.read_topic(namespace, name, reads, OwnLevel::Read).await;
+        if matches!(&found, Err(e) | Ok(Found::OwnerFailed(_, e)) if e.class() == Class::Transient) {
+            // The error concerns the whole namespace only if no broker serves its `__change_events`.
+            self.assigned.remove(&namespace.name).await;
+            self.prepare(namespace).await?;
+            found = Box::pin(self.read_topic(namespace, name, reads, OwnLevel::Read)).await;
+        }
+        let mut topic = match found {
+            Ok(Found::Topic(topic) | Found::OwnerFailed(topic, _)) => topic,
             Ok(Found::Deleted) => return Ok(None),
-            Err(e) if e.class() == Class::Transient => return Err(e),
             Ok(Found::Unreadable(e)) | Err(e) => return Ok(Some(unreadable_topic(namespace, name, &e.to_string()))),
         };
         if matches!(topic.loaded, Loaded::No | Loaded::LeftOver) && topic.has_dedup_cursor() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, OnceCell};
 use trimtab_events::{Evidence, LedgerCandidate, Partition};
@@ -31,6 +32,14 @@ pub(super) struct NamespaceScan {
     pub(super) prepared: OnceCell<Result<bool>>,
     /// The first question that a broker did not answer.
     pub(super) failed_question: OnceCell<TargetError>,
+}
+
+/// What a burst of trims in one namespace shares.
+pub(super) struct RecentFacts {
+    /// Without the topic level.
+    facts: Namespace,
+    contents: Contents,
+    may_store_policies: bool,
 }
 
 impl NamespaceScan {
@@ -66,14 +75,56 @@ impl PulsarInventory {
 
     /// Reads the metadata that a namespace's topics share. `only` limits the topic policies to those topics.
     async fn read_facts(&self, name: &str, change_events: &[String], only: Option<&[TopicName]>) -> Result<Namespace> {
+        let facts = self.read_namespace_level(name).await?;
+        let contents = self.namespace_contents(name, change_events).await?;
+        Ok(Namespace {
+            topic_level: self.topic_level(&contents, self.stored_topic_policies(name, only).await?),
+            ..facts
+        })
+    }
+
+    async fn read_namespace_level(&self, name: &str) -> Result<Namespace> {
         let policies = self.namespace_policies(name).await?;
         let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
             Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
             None => Evidence::Absent,
         };
-        let topic_level = self.topic_level(name, change_events, only).await?;
+
         let scalable = self.stores.children(&format!("/topics/{name}")).await?.into_iter().flatten().collect();
-        Ok(Namespace { policies, boundaries, topic_level, scalable })
+        Ok(Namespace { policies, boundaries, scalable, ..Namespace::unread() })
+    }
+
+    async fn recent_facts(&self, name: &str, age: Duration) -> Result<Arc<RecentFacts>> {
+        let read = async {
+            Ok(Arc::new(RecentFacts {
+                facts: self.read_namespace_level(name).await?,
+                contents: self.namespace_contents(name, &self.change_events(name).await?).await?,
+                may_store_policies: self.may_store_policies().await?,
+            }))
+        };
+        self.recent.get_within(name, age, read).await
+    }
+
+    pub(super) async fn begin_trim(&self, topic: &TopicName, age: Duration) -> Result<NamespaceScan> {
+        let recent = self.recent_facts(&topic.namespace, age).await?;
+        let stored = match recent.may_store_policies {
+            true => self.stored_topic_policies(&topic.namespace, Some(std::slice::from_ref(topic))).await?,
+            false => Ok(StoredPolicies::new()),
+        };
+        let topic_level = self.topic_level(&recent.contents, stored);
+        Ok(NamespaceScan::new(&topic.namespace, Namespace { topic_level, ..recent.facts.clone() }))
+    }
+
+    async fn may_store_policies(&self) -> Result<bool> {
+        for root in ["/admin/topic-policies/local", "/admin/topic-policies/global"] {
+            if self.stores.of(root).stat("/admin/topic-policies").await?.is_some() {
+                return Ok(true);
+            }
+            if self.stores.separate_configuration().is_none() {
+                break;
+            }
+        }
+        Ok(false)
     }
 
     /// The possible names of `__change_events` and its partitions, normally without listing the namespace. Some of them
@@ -95,28 +146,23 @@ impl PulsarInventory {
         Ok(all)
     }
 
-    async fn topic_level(
-        &self,
-        namespace: &str,
-        change_events: &[String],
-        only: Option<&[TopicName]>,
-    ) -> Result<TopicLevel> {
-        let contents = self.namespace_contents(namespace, change_events).await?;
+    fn topic_level(&self, contents: &Contents, stored: std::result::Result<StoredPolicies, String>) -> TopicLevel {
         let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
-        let stored = self.stored_topic_policies(namespace, only).await?;
-        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| {
+        stored.map_or_else(TopicLevel::Unknown, |stored| {
             contents
                 .topic_level(stored.iter().map(|(name, own)| (name.clone(), TopicPolicies::of(own))).collect(), file)
-        }))
+        })
     }
 
     /// Whether any of these topics can have policies of its own. The `--topic-policies` file does not count, because it
     /// lacks policies such as the replication clusters.
     pub(in crate::pulsar) async fn policy_evidence(&self, namespace: &str, topics: &[TopicName]) -> Result<Contents> {
         match self.stored_topic_policies(namespace, Some(topics)).await? {
-            Ok(stored) if stored.is_empty() => {
-                self.namespace_contents(namespace, &self.change_events(namespace).await?).await
-            }
+            Ok(stored) if stored.is_empty() => match &self.recent_facts(namespace, Duration::MAX).await?.contents {
+                // These make the caller ask a broker or refuse, so they need not be current.
+                recent @ (Contents::Open | Contents::Policies) => Ok(recent.clone()),
+                _ => self.namespace_contents(namespace, &self.change_events(namespace).await?).await,
+            },
             Ok(_) => Ok(Contents::Policies),
             Err(why) => Ok(Contents::Unreadable(why)),
         }
@@ -155,8 +201,7 @@ impl PulsarInventory {
         namespace: &str,
         only: Option<&[TopicName]>,
     ) -> Result<std::result::Result<StoredPolicies, String>> {
-        if self.stores.separate_configuration().is_none() && self.stores.stat("/admin/topic-policies").await?.is_none()
-        {
+        if !self.may_store_policies().await? {
             return Ok(Ok(BTreeMap::new()));
         }
         let mut all = StoredPolicies::new();

@@ -45,7 +45,16 @@ fn print_parts(all: &Accounting, system: System) {
     if all.assumed_policies > 0 {
         println!("  Topics that may set a shorter retention, which only --ask-brokers finds: {}", all.assumed_policies);
     }
+    if all.open_ledger_bytes > 0 {
+        println!(
+            "  Retained in open ledgers until a rollover or an unload closes them: {}",
+            size(all.open_ledger_bytes)
+        );
+    }
     if all.unmeasured_ledgers > 0 {
         println!("  Last ledgers that are open or were not read, and so are not included: {}", all.unmeasured_ledgers);
+    }
+    if all.possibly_freed_ledgers > 0 {
+        println!("  Of those, the actions may also free (size unknown): {}", all.possibly_freed_ledgers);
     }
 }
