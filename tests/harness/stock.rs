@@ -61,7 +61,8 @@ impl StockCluster {
         Ok(Self { local_root: "/local", ..cluster })
     }
 
-    fn boot(builder: Builder) -> Result<Self> {
+    /// Boots the cluster of `builder`, in the release of [`Version::selected`].
+    pub fn boot(builder: Builder) -> Result<Self> {
         Self::boot_release(builder, Version::selected()?)
     }
 

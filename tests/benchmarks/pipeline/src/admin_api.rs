@@ -145,7 +145,10 @@ fn unload_all(rig: &PulsarRig, names: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn run_concurrently<T: Send>(inputs: impl Iterator<Item = T>, work: impl Fn(T) -> Result<()> + Sync) -> Result<()> {
+pub(crate) fn run_concurrently<T: Send>(
+    inputs: impl Iterator<Item = T>,
+    work: impl Fn(T) -> Result<()> + Sync,
+) -> Result<()> {
     let work = &work;
     std::thread::scope(|scope| {
         let threads: Vec<_> = inputs.map(|input| scope.spawn(move || work(input))).collect();

@@ -4,6 +4,7 @@
 mod admin_api;
 mod attach;
 mod audit_log;
+mod brokers;
 mod console;
 mod consumers;
 mod disk;
@@ -19,6 +20,7 @@ mod scan;
 mod snapshot;
 mod snapshot_file;
 mod starts;
+mod whole_job;
 
 use anyhow::{Result, bail};
 
@@ -28,6 +30,9 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   admin-api binary=FILE topics=2000 rounds=1 parts=speed,memory
                                     a plan through a real broker against a loop over internalStats, and its memory
                                     with 10 times the topics on a mock broker
+  whole-job binary=FILE topics=2000 rounds=3 folder=DIR
+                                    `run --apply` on a real broker against a script that trims and unloads every topic
+  brokers   binary=FILE topics=1000 `run --apply` at the default limits on 5 mock brokers against one
   limiter   seconds=60 limit=200    operations counted at ZooKeeper, with one scanner process and with two
   snapshot  rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan from a generated snapshot against gzip -dc
@@ -84,6 +89,8 @@ fn main() -> Result<()> {
     match command.as_str() {
         "scan" => scan::run(&options),
         "admin-api" => admin_api::run(&options),
+        "whole-job" => whole_job::run(&options),
+        "brokers" => brokers::run(&options),
         "limiter" => limiter::run(&options),
         "snapshot" => snapshot::run(&options),
         "audit-log" => audit_log::run(&options),
