@@ -73,7 +73,7 @@ fn install_java_systems() -> Result<()> {
     trimtab_tests::hedwig::install()?;
     trimtab_tests::kafka::classpath()?;
     run_jobs([|| StockCluster::seeded().map(drop), || SeededCluster::seeded().map(drop)])?;
-    Clusters::seeded(Version::V5_0, &twins::table())?;
+    Clusters::seeded(Version::V4_2, &twins::table())?;
     trimtab_tests::class_archive::build_recorded()
 }
 

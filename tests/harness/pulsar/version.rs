@@ -26,11 +26,17 @@ pub enum Version {
 impl Version {
     /// The version in `$TRIMTAB_TEST_PULSAR_VERSION`, by default the newest.
     pub fn selected() -> Result<Self> {
+        Self::selected_or(Self::V5_0)
+    }
+
+    /// As [`Version::selected`], with another default.
+    pub fn selected_or(default: Self) -> Result<Self> {
         Ok(match std::env::var(VARIABLE).unwrap_or_default().as_str() {
             "3.0" => Self::V3_0,
             "4.0" => Self::V4_0,
             "4.2" => Self::V4_2,
-            "5.0" | "" => Self::V5_0,
+            "5.0" => Self::V5_0,
+            "" => default,
             other => bail!("{VARIABLE} is {other:?}; use 3.0, 4.0, 4.2 or 5.0"),
         })
     }

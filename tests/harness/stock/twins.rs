@@ -84,8 +84,8 @@ impl Clusters {
         Ok(())
     }
 
-    /// Stops east's second broker, and waits until a client of it has moved to the first.
-    pub fn fail_over(&mut self) -> Result<()> {
+    /// Stops east's second broker, and waits until a client of it has moved to the first. Returns its topic.
+    pub fn fail_over(&mut self) -> Result<String> {
         let east = &mut self.east;
         let policies = json!({ "bundles": { "numBundles": 64 }, "replication_clusters": [east.rig.name()] });
         east.admin("PUT", "namespaces/public/failover", policies)?;
@@ -104,7 +104,7 @@ impl Clusters {
         eventually!("the client reconnects", east.client.run(&format!("disconnected {topic}")), |answer| {
             matches!(answer.as_deref(), Ok("true"))
         })?;
-        Ok(())
+        Ok(topic)
     }
 
     fn boot(version: Version, east: Builder, west: Builder) -> Result<Self> {

@@ -56,6 +56,7 @@ fn backlogs() -> Vec<Case> {
     let overridden = || held_backlog().global(&[Ttl(false)]);
     vec![
         case("ttl", &[WEEK, Ttl(true)], topics()),
+        case("default-retention", &[Ttl(true)], [topic(&[Unread]), due()]),
         case("size-quota", &[WEEK, SizeQuota(true)], topics()),
         case("age-quota", &[WEEK, AgeQuota(true)], topics()),
         case("expiration", &[WEEK, Expiration(true)], topics()),

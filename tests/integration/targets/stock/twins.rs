@@ -4,6 +4,7 @@ mod difference;
 mod expectation;
 mod interrupted;
 mod operator;
+mod recall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -21,7 +22,7 @@ use super::fixture::{Failures, Plan, check};
 #[test]
 #[ignore = "needs Pulsar and, for 5.0, a JDK 21"]
 fn twins_differ_only_as_planned() {
-    let mut trial = Trial::run(Version::selected().unwrap(), table());
+    let mut trial = Trial::run(Version::selected_or(Version::V4_2).unwrap(), table());
     trial.stop_brokers();
     trial.compare("the shutdown");
     trial.failures.assert_none();
@@ -92,12 +93,16 @@ impl Trial {
         plans.iter().for_each(|(twin, (_, plan))| trial.check_expectations(*twin, plan, &after));
 
         trial.move_bundles();
-        trial.clusters.fail_over().unwrap();
+        let loaded = trial.clusters.fail_over().unwrap();
+        trial.clusters.east.client.run(&format!("produce {loaded} 5")).unwrap();
         trial
             .clusters
             .pass_periodic_checks(|it| interrupted::check_commands(&mut it.east, &mut trial.failures))
             .unwrap();
         trial.compare("a bundle move, a failover and the periodic checks");
+        trial.check_accounting(&loaded);
+        trial.check_recall(&after);
+        trial.check_left_over_topic();
         trial
     }
 
@@ -151,7 +156,7 @@ impl Trial {
                 if expectation::is_unsafe_to_load(case, topic, twin, version) {
                     unsafe_to_load += 1;
                     check!(self.failures, !self.actions.contains_key(&name), "{name} has an action: {}", context());
-                } else if expectation::must_be_trimmed(case, topic, twin, version) {
+                } else if expectation::must_be_trimmed(case, topic, twin) {
                     harmless += 1;
                     let trimmed = difference::is_trimmed(&self.before, after, &name);
                     check!(self.failures, trimmed, "{name} is harmless and was not trimmed: {}", context());

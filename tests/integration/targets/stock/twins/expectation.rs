@@ -30,17 +30,12 @@ pub fn is_unsafe_to_load(case: &Case, topic: &TopicCase, source: Twin, version: 
 }
 
 /// Whether the first ledger of a topic that is not unsafe must be freed.
-pub fn must_be_trimmed(case: &Case, topic: &TopicCase, source: Twin, version: Version) -> bool {
+pub fn must_be_trimmed(case: &Case, topic: &TopicCase, source: Twin) -> bool {
     let sets = |policy| [&topic.local, &topic.global, &case.policies].iter().any(|level| level.contains(&policy));
     let retention = effective(case, topic, Policy::Retention(true));
     let is_due = retention != Some(Policy::Retention(false)) && !topic.cursors.contains(&Cursor::Unread);
     let is_free = matches!(topic.hold, None | Some(Hold::Backlog("behind")));
-    let is_visible = match source {
-        Twin::Metadata => !has_topic_policies(case) && !sets(Policy::FormerDeduplication),
-        // The admin API of Pulsar 4 does not show the last ledger, which only a retention time certainly keeps.
-        Twin::Url => version >= Version::V5_0 || retention.is_some() && topic.feature != Some(Feature::Terminated),
-        _ => true,
-    };
+    let is_visible = source != Twin::Metadata || !has_topic_policies(case) && !sets(Policy::FormerDeduplication);
     let lacks_compaction_cursor = sets(Policy::Compaction) && topic.feature != Some(Feature::Compacted);
     let has_own_lag = find(&topic.local, Policy::OffloadLagDays(0)).is_some();
     let is_supported = !lacks_compaction_cursor && !has_own_lag && !sets(Policy::Inactivity(true));
@@ -92,7 +87,7 @@ fn may_apply(case: &Case, topic: &TopicCase, policy: Policy) -> bool {
         .any(|level| find(level, policy).or(find(&case.policies, policy)) == Some(policy))
 }
 
-fn effective(case: &Case, topic: &TopicCase, kind: Policy) -> Option<Policy> {
+pub fn effective(case: &Case, topic: &TopicCase, kind: Policy) -> Option<Policy> {
     [&topic.local, &topic.global, &case.policies].iter().find_map(|level| find(level, kind))
 }
 
