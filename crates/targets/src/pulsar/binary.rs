@@ -60,6 +60,9 @@ impl std::fmt::Debug for BinaryOptions {
 /// Maximum redirects per lookup.
 const MAX_REDIRECTS: usize = 5;
 
+const SERVICE_ADVICE: &str = "if that address is not reachable from this host, set pulsar.service to one that is, such \
+                              as a proxy's pulsar://HOST:6650";
+
 /// A lower-case host name and a port.
 type Host = (String, u16);
 
@@ -238,21 +241,37 @@ impl Binary {
     pub async fn owner(&self, topic: &str) -> Result<Connection> {
         let what = format!("finding the owner of {topic}");
         let registered = self.registered.lock().await.clone();
-        let tls = self.starts_with_tls(&registered);
+        self.try_starts(what, &registered, |start| self.follow_lookup(start, topic, &registered)).await
+    }
+
+    /// Checks that a lookup could start. Unlike a lookup, this cannot load a topic.
+    pub(super) async fn check_reachable(&self, what: String) -> Result<()> {
+        let registered = self.registered.lock().await.clone();
+        self.try_starts(what, &registered, |start| self.open(start, None)).await.map(drop)
+    }
+
+    /// Calls `connect` with each address at which lookups start, until one is reachable.
+    async fn try_starts<'a, F: Future<Output = std::result::Result<Connection, ConnectError>>>(
+        &'a self,
+        what: String,
+        registered: &'a [BrokerAddress],
+        connect: impl Fn(&'a BrokerAddress) -> F,
+    ) -> Result<Connection> {
+        let tls = self.starts_with_tls(registered);
         let start_addresses: Vec<&BrokerAddress> = match self.urls.is_empty() {
             true => registered.iter().filter(|address| address.tls == tls).collect(),
             false => self.urls.iter().collect(),
         };
         let mut last_error = None;
         for start in start_addresses {
-            match self.follow_lookup(start, topic, &registered).await {
+            match Box::pin(connect(start)).await {
                 Ok(connection) => return Ok(connection),
                 Err(ConnectError::Wire(e @ WireError::Connect(..))) => last_error = Some(e),
                 Err(e) => return Err(e.into_error(what)),
             }
         }
         match last_error {
-            Some(e) => Err(wire_error(what, &e)),
+            Some(e) => Err(TargetError::new(Class::Transient, what, format!("{e}; {SERVICE_ADVICE}"))),
             None => {
                 let kind = if tls { "TLS" } else { "plaintext" };
                 let why = format!(
@@ -292,7 +311,7 @@ impl Binary {
                     // Do not report a connect error: the caller would try another start address, which leads here
                     // again.
                     ConnectError::Wire(WireError::Connect(address, why)) => {
-                        WireError::Ended(format!("no connection to {address}: {why}")).into()
+                        WireError::Ended(format!("no connection to {address}: {why}; {SERVICE_ADVICE}")).into()
                     }
                     other => other,
                 })?;

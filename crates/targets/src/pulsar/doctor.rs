@@ -39,8 +39,18 @@ impl PulsarAct {
 
     /// Runs all broker checks.
     pub(super) async fn check_brokers(&self) -> Vec<Finding> {
-        if let Source::Brokers(_) = self.source {
-            return [self.examine_admin_api(&[]).await, self.examine_binary_protocol(&[]).await].concat();
+        if let Source::Brokers(brokers) = &self.source {
+            let mut findings = self.examine_admin_api(&[]).await;
+            let advertised = brokers.binary_addresses().await.unwrap_or_default();
+            if advertised.is_empty() && self.binary.start_addresses(&[]).is_empty() {
+                findings.push(Finding::doubtful(
+                    "binary protocol",
+                    "not checked, because the brokers did not report their addresses",
+                    "trims work without it; for actions on subscriptions, use a superuser or set pulsar.service",
+                ));
+            }
+            findings.extend(self.examine_binary_protocol(&advertised).await);
+            return findings;
         }
         let registered = match self.source.brokers(None).await {
             Ok(brokers) => brokers,
@@ -149,20 +159,23 @@ impl PulsarAct {
                      addresses",
             )];
         }
-        let mut findings = Vec::new();
+        // Concurrently, because each address behind a firewall takes the whole timeout.
+        let mut checks = Vec::new();
         for address in addresses.iter().take(MAX_BROKERS) {
             let name = format!("broker {address}");
-            findings.push(match self.binary.check_connection(address).await {
-                Ok(()) => Finding::good(name, "accepts the connection"),
-                Err(e) => Finding::doubtful(
-                    name,
-                    e.to_string(),
-                    "trims work without it; for actions on subscriptions, set pulsar.service to reachable \
+            checks.push(async move {
+                match self.binary.check_connection(address).await {
+                    Ok(()) => Finding::good(name, "accepts the connection"),
+                    Err(e) => Finding::doubtful(
+                        name,
+                        e.to_string(),
+                        "trims work without it; for actions on subscriptions, set pulsar.service to reachable \
                          addresses and give a token that the brokers accept",
-                ),
+                    ),
+                }
             });
         }
-        findings
+        join_all(checks).await
     }
 }
 

@@ -1,10 +1,37 @@
 //! The checks of `doctor` for a cluster that is read through its admin API. No check opens a topic.
 
+use std::collections::BTreeSet;
+
 use super::BrokerInventory;
 use crate::pulsar::text::counted;
-use trimtab_target_api::{Class, Finding};
+use trimtab_target_api::{Class, Finding, Result};
 
 impl BrokerInventory {
+    /// The brokers' hosts with the binary ports of the one that answers. A lookup would be exact, but wakes a namespace.
+    pub(in crate::pulsar) async fn binary_addresses(&self) -> Result<Vec<String>> {
+        let Some(settings) = self.broker_settings().await? else { return Ok(Vec::new()) };
+        if let Some(listeners) = settings.get("advertisedListeners").filter(|list| !list.is_empty()) {
+            // Lookups name the internal listener, which is the first one by default.
+            let listeners = || listeners.split(',').filter_map(|listener| listener.trim().split_once(':'));
+            let internal = settings.get("internalListenerName").filter(|name| !name.is_empty());
+            let internal = internal.or_else(|| listeners().next().map(|(name, _)| name));
+            return Ok(listeners()
+                .filter(|(name, _)| Some(*name) == internal)
+                .map(|(_, url)| url.to_owned())
+                .collect());
+        }
+        let brokers: Vec<String> = self.admin.find("brokers", "listing the brokers").await?.unwrap_or_default();
+        let hosts: BTreeSet<&str> = brokers.iter().filter_map(|id| Some(id.rsplit_once(':')?.0)).collect();
+        let mut addresses = Vec::new();
+        for (scheme, key) in [("pulsar", "brokerServicePort"), ("pulsar+ssl", "brokerServicePortTls")] {
+            let port = settings.get(key).unwrap_or_default().trim_start_matches("Optional[").trim_end_matches(']');
+            if let Ok(port @ 1..) = port.parse::<u16>() {
+                addresses.extend(hosts.iter().map(|host| format!("{scheme}://{host}:{port}")));
+            }
+        }
+        Ok(addresses)
+    }
+
     pub(super) async fn check_access(&self) -> Vec<Finding> {
         const TENANTS: &str = "admin API, tenants";
         let mut findings = vec![match self.list_tenants().await {

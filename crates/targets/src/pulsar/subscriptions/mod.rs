@@ -5,7 +5,8 @@
 //! has the final say. Commands are sent on that attachment, and the broker drops them if it has ended.
 //!
 //! The steps of an action:
-//! 1. Read the cursor's node, and check that it has the identity and version in the decision.
+//! 1. Read the cursor's node, and check that it has the identity and version in the decision. Check that the binary
+//!    protocol is reachable.
 //! 2. Read the topic's statistics from its owner, and check that no consumer is connected. The exclusive attach alone
 //!    is not enough: it replaces an exclusive consumer that does not answer the broker's probe within 5 s, such as a
 //!    paused one. This request also assigns an owner through the admin API; a binary protocol lookup would load the
