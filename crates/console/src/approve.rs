@@ -14,7 +14,6 @@ use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
 use trimtab_events::{Event, Proposed};
 use trimtab_target_api::Class;
-use trimtab_target_api::internal::is_same_cluster;
 use uuid::Uuid;
 
 use super::access::User;
@@ -274,9 +273,7 @@ pub(super) async fn approve(
             "the plan exceeds a safety limit: {why}. Override the limit or exclude some items"
         )));
     }
-    if let Some(identity) = console.plan_runner.identity().await?
-        && !is_same_cluster(&index.head.cluster, &identity)
-    {
+    if let Some(identity) = console.plan_runner.other_cluster(&index.head.cluster, &index.notes.fingerprint).await? {
         let cluster = &index.head.cluster;
         return Err(conflict(&format!(
             "the plan is for cluster {cluster:?}, but the console is connected to {identity:?}. Nothing was \

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_events::{ScanRef, Scope};
 use trimtab_state::cluster::read_fingerprint;
+use trimtab_target_api::internal::is_recorded_cluster;
 use trimtab_target_api::{Class, Inventory};
 use uuid::Uuid;
 
@@ -115,15 +116,19 @@ impl PlanRunner {
         self.planner.is_some()
     }
 
-    /// Reads the current identity of the cluster.
+    /// The identity of the connected cluster, unless that is the recorded one.
     ///
     /// # Errors
     /// When the target cannot be read.
-    pub(super) async fn identity(&self) -> Result<Option<String>, Failure> {
-        match &self.planner {
-            Some(planner) => Ok(Some(planner.inventory.identity().await?)),
-            None => Ok(None),
-        }
+    pub(super) async fn other_cluster(
+        &self,
+        recorded: &str,
+        fingerprint: &[String],
+    ) -> Result<Option<String>, Failure> {
+        let Some(planner) = &self.planner else { return Ok(None) };
+        let identity = planner.inventory.identity().await?;
+        let is_same = is_recorded_cluster(planner.inventory.as_ref(), &identity, recorded, fingerprint).await?;
+        Ok((!is_same).then_some(identity))
     }
 
     /// Requests a new plan. The request is ignored, and `false` returned, while planning is in progress.

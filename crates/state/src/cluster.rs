@@ -9,12 +9,16 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_bus::{BusError, Document, Expect, Lease, Store};
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::internal::is_address;
 use trimtab_target_api::{Class, Inventory};
 
 use crate::activity::{MARKS, OWN, PAGES, bug};
 
 /// Attempts to read a shard before it is reported as failed.
 pub const SHARD_TRIES: u64 = 3;
+
+/// How many earlier addresses of a cluster are remembered.
+const MAX_OLD_ADDRESSES: usize = 8;
 
 /// Reads the cluster's fingerprint. It is empty if the target refuses; the scan then reports the cause.
 pub async fn read_fingerprint(inventory: &dyn Inventory) -> Result<Vec<String>, Failure> {
@@ -44,9 +48,10 @@ pub async fn store_of(
     loop {
         let (mut known, expect) = known_fingerprints(store.as_ref(), target).await?;
         let number = find(&known, inventory, fingerprint).await?;
-        if register && known.get(number).is_none_or(|old| old != fingerprint) {
+        let updated = update(known.get(number).map_or(&[], Vec::as_slice), fingerprint);
+        if register && known.get(number) != Some(&updated) {
             known.resize(known.len().max(number + 1), Vec::new());
-            known[number] = fingerprint.to_vec();
+            known[number] = updated;
             match store.put(OWN, &key_of(target), &serde_json::to_vec(&known).map_err(bug)?, expect).await {
                 Err(BusError::Conflict { .. }) => continue,
                 written => written?,
@@ -58,6 +63,21 @@ pub async fn store_of(
             Arc::new(ClusterStore { store, prefix: format!("cluster.{number}/") })
         });
     }
+}
+
+/// The fingerprint to store. Processes can know one cluster by different addresses, and some by nothing else.
+fn update(old: &[String], new: &[String]) -> Vec<String> {
+    if is_only_addresses(new) && new.iter().all(|token| old.contains(token)) {
+        return old.to_vec();
+    }
+    let (addresses, others): (Vec<_>, Vec<_>) =
+        old.iter().filter(|token| !new.contains(token)).partition(|token| is_address(token));
+    let others = others.into_iter().filter(|_| is_only_addresses(new));
+    new.iter().chain(addresses.into_iter().take(MAX_OLD_ADDRESSES)).chain(others).cloned().collect()
+}
+
+fn is_only_addresses(fingerprint: &[String]) -> bool {
+    fingerprint.iter().all(|token| is_address(token))
 }
 
 fn key_of(target: &str) -> String {
@@ -74,10 +94,15 @@ pub(crate) async fn known_fingerprints(store: &dyn Store, target: &str) -> Resul
 
 /// The cluster's position in `known`, or the next free one.
 async fn find(known: &[Vec<String>], inventory: &dyn Inventory, fingerprint: &[String]) -> Result<usize, Failure> {
-    if let Some(number) = known.iter().position(|old| old.iter().any(|token| fingerprint.contains(token))) {
+    if let Some(number) =
+        known.iter().position(|old| old.iter().any(|token| !is_address(token) && fingerprint.contains(token)))
+    {
         return Ok(number);
     }
-    for (number, old) in known.iter().enumerate() {
+    // One cluster may be listed under two addresses. All processes must choose the entry that has more than that.
+    let mut entries: Vec<_> = known.iter().enumerate().collect();
+    entries.sort_by_key(|(_, old)| (is_only_addresses(old), *old != fingerprint));
+    for (number, old) in entries {
         if inventory.has_fingerprint(old).await? {
             return Ok(number);
         }

@@ -1,5 +1,7 @@
 //! Compares the identities of clusters.
 
+use crate::{Inventory, Result};
+
 /// The start of the identity of a Pulsar cluster that is known only by its web addresses.
 const BY_URL: &str = "pulsar at ";
 
@@ -13,6 +15,25 @@ pub fn identity_of_urls(mut urls: Vec<String>) -> String {
 /// do if they have an address in common.
 pub fn is_same_cluster(one: &str, other: &str) -> bool {
     one == other || urls(one).any(|url| urls(other).any(|known| known == url))
+}
+
+/// Whether an identity or a token of a fingerprint is only a list of web addresses, which another cluster can take over.
+pub fn is_address(token: &str) -> bool {
+    token.starts_with(BY_URL)
+}
+
+/// Whether a plan or audit record with this identity and fingerprint is from the cluster behind `inventory`, whose
+/// identity is `current`.
+pub async fn is_recorded_cluster(
+    inventory: &dyn Inventory,
+    current: &str,
+    recorded: &str,
+    fingerprint: &[String],
+) -> Result<bool> {
+    if is_address(recorded) && !fingerprint.is_empty() {
+        return inventory.has_fingerprint(fingerprint).await;
+    }
+    Ok(is_same_cluster(recorded, current))
 }
 
 fn urls(identity: &str) -> impl Iterator<Item = &str> {

@@ -2,12 +2,14 @@
 
 pub mod last_check;
 pub mod loading;
+mod position;
 mod server_time;
 
 use std::time::Duration;
 
+pub use self::position::respell;
 pub use self::server_time::ServerTime;
-pub use crate::identity::{identity_of_urls, is_same_cluster};
+pub use crate::identity::{identity_of_urls, is_address, is_recorded_cluster, is_same_cluster};
 
 /// How long this process waits for a peer that normally responds at once, given the shipped limit.
 ///

@@ -14,14 +14,14 @@ use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
-use trimtab_target_api::internal::is_same_cluster;
 use trimtab_target_api::internal::last_check::CANCELLED;
+use trimtab_target_api::internal::{is_address, is_recorded_cluster};
 
 use super::args::ApplyArgs;
 use super::deployment::watch_start_up;
 use super::process::Process;
 use super::signals::unless_stopped;
-use super::text::{count, strip_code};
+use super::text::{count, other_cluster, strip_code};
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{ProcessConfig, RunMode, System, show_bytes};
 
@@ -63,13 +63,18 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     let journal = runtime::open_audit_log(&config, "executor", clock.clone())?;
     let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
     let identity = live.inventory.identity().await?;
-    if !is_same_cluster(plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster), &identity) {
+    let recorded = plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster);
+    if !is_recorded_cluster(live.inventory.as_ref(), &identity, recorded, &notes.fingerprint).await? {
         anyhow::bail!(Usage(format!(
-            "the plan is for cluster {:?}, but this is {identity:?}; nothing was changed; check --from",
-            plan.cluster
+            "the plan is for cluster {:?}, but this is {}; nothing was changed; check --from",
+            plan.cluster,
+            other_cluster(recorded, &identity)
         )));
     }
-    if !notes.fingerprint.is_empty() && !live.inventory.has_fingerprint(&notes.fingerprint).await? {
+    if !is_address(recorded)
+        && !notes.fingerprint.is_empty()
+        && !live.inventory.has_fingerprint(&notes.fingerprint).await?
+    {
         let why = "is for another cluster, or its streams were recreated; nothing was changed; check --from, or \
                    create a new plan";
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));

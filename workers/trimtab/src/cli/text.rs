@@ -29,6 +29,11 @@ pub(crate) fn describe_error(error: &anyhow::Error) -> String {
     text
 }
 
+/// Names the connected cluster, which is not the recorded one.
+pub(crate) fn other_cluster(recorded: &str, current: &str) -> String {
+    if recorded == current { "another cluster at the same address".to_owned() } else { format!("{current:?}") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,7 +13,7 @@ use trimtab_executor::compaction;
 use trimtab_executor::internal::LoadCheck;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
-use trimtab_target_api::internal::is_same_cluster;
+use trimtab_target_api::internal::is_recorded_cluster;
 use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
@@ -25,12 +25,22 @@ use super::deployment::watch_start_up;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::signals::unless_stopped;
+use super::text::other_cluster;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::ProcessConfig;
 
+/// What the audit log has about an action and its cluster.
+struct LastAction {
+    undo: Undo,
+    outcome: Outcome,
+    cluster: Option<String>,
+    fingerprint: Vec<String>,
+}
+
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
-    let (undo, outcome, cluster) = read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
+    let LastAction { undo, outcome, cluster, fingerprint } =
+        read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
     let mut config = context.global.config_of(&undo.decision.target)?;
     args.source.apply(&mut config)?;
     config.select_orphans_if_named(&undo.decision.target);
@@ -50,10 +60,11 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
     if let Some(cluster) = &cluster {
         let identity = live.inventory.identity().await?;
-        if !is_same_cluster(cluster, &identity) {
+        if !is_recorded_cluster(live.inventory.as_ref(), &identity, cluster, &fingerprint).await? {
             anyhow::bail!(Usage(format!(
-                "action {} ran on cluster {cluster:?}, but this is {identity:?}; check --from",
-                args.decision
+                "action {} ran on cluster {cluster:?}, but this is {}; check --from",
+                args.decision,
+                other_cluster(cluster, &identity)
             )));
         }
     }
@@ -149,10 +160,10 @@ async fn read_collected_until(config: &ProcessConfig, live: &ConnectedTarget) ->
 }
 
 /// Reads the last action of a decision from the audit log, with the identity of its cluster.
-fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome, Option<String>)> {
+fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<LastAction> {
     let id = decision.to_string();
     let (mut undo, mut outcome): (Option<Undo>, Option<Outcome>) = (None, None);
-    let (mut cluster, mut is_compaction) = (None, false);
+    let (mut cluster, mut fingerprint, mut is_compaction) = (None, Vec::new(), false);
     for file in files {
         journal::read(file, |record| {
             if record.id != id {
@@ -167,6 +178,7 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
                     undo = decision.ok().map(|decision| Undo { decision, before, after: None, evidence });
                     outcome = None;
                     cluster = record.body["cluster"].as_str().map(str::to_owned);
+                    fingerprint = serde_json::from_value(record.body["fingerprint"].clone()).unwrap_or_default();
                 }
                 RecordKind::Evidence => {
                     if let Some(undo) = &mut undo {
@@ -197,7 +209,7 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
         )));
     };
     undo.after.clone_from(&outcome.after);
-    Ok((undo, outcome, cluster))
+    Ok(LastAction { undo, outcome, cluster, fingerprint })
 }
 
 /// Writes the audit records of one undo.

@@ -20,7 +20,7 @@ pub(super) fn record_origin(
     if let Some(directory) = config.state_dir().ok().filter(|_| is_saved && !notes.nats_store) {
         notes.state_dir = Some(std::path::absolute(directory)?.display().to_string());
     }
-    if runtime::unique_identity(config, fingerprint).is_none() {
+    if fingerprint.len() > 1 || runtime::unique_identity(config, fingerprint).is_none() {
         notes.fingerprint = fingerprint.to_vec();
     }
     Ok(())
