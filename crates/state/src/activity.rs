@@ -2,12 +2,14 @@
 //! actions, and protections.
 
 mod actions;
-mod history;
+pub(crate) mod history;
 mod marks;
 mod notes;
 mod pages;
 mod protections;
+pub(crate) mod spelling;
 mod undo;
+pub(crate) mod visits;
 
 use std::sync::Arc;
 
@@ -145,9 +147,13 @@ impl Activity {
             let key = self.key(&state_subject(log, &log.subscribers[index].name));
             let mark = self.document::<Mark>(MARKS, &key).await?.map(|(mark, _)| mark);
             let own = self.document::<ActionNote>(OWN, &key).await?;
+            let mark = mark.map(|mark| spelling::update_mark(log, index, mark));
             let subscriber = &mut log.subscribers[index];
             subscriber.mark = mark;
-            own.iter().for_each(|(own, _)| own.apply_to(subscriber));
+            if let Some((own, _)) = own {
+                own.restore_times(subscriber);
+                own.apply_to(subscriber);
+            }
         }
         Ok(())
     }

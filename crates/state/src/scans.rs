@@ -5,7 +5,7 @@ mod budget;
 mod gate;
 mod incremental;
 mod leader;
-mod limits;
+pub(crate) mod limits;
 pub(crate) mod progress;
 mod revisits;
 mod shards;

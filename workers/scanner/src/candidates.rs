@@ -51,11 +51,8 @@ impl Scanner {
         };
         scan.page = 0;
         let mut pages = Pages::default();
-        // Do not record history from a pass that reads only part of the shard or no subscribers: it cannot tell what
-        // changed in the rest.
-        let whole = scope.whole_namespaces() && !follows;
-        let history = History::leased(&watch, shard, whole, scan.fence).await?;
-        // Likewise, a pass over some ledgers cannot tell whether the others are referenced by now.
+        let history = History::leased(&watch, shard, &scope, !follows, scan.fence).await?;
+        // A pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
         let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
         let (inventory, wakes) = (parts.inventory.as_ref(), Wakes::of_scan(Some(&watch)));

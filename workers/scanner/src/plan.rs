@@ -166,7 +166,7 @@ impl Planning<'_> {
             wanted.cursors |= topic.cursors.is_not_read() && is_held(topic, &policy.effective, &context);
             if self.explain { Reads { subscribers: wanted.subscribers, ..Reads::ALL } } else { wanted }
         };
-        let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, record));
+        let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, self.scope, record));
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
         let loads = Loads::begin(self.inventory, shard, wakes.clone(), &policy.effective, &context).await?;

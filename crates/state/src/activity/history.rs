@@ -7,6 +7,8 @@
 //! A scan writes the next generation beside the current one, and switches to it once the shard has been read
 //! completely. A crash leaves the current generation intact. Losing the history only delays actions.
 
+mod partial;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -14,12 +16,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use tracing::warn;
 use trimtab_bus::Expect;
-use trimtab_events::{Evidence, History, Mark, Protection, Subscriber, SubscriberCandidate, SubscriberClass, key_of};
+use trimtab_events::internal::v1::{Gap, HasGap};
+use trimtab_events::names::group_of;
+use trimtab_events::{
+    Evidence, History, Log, Mark, Protection, Subscriber, SubscriberCandidate, SubscriberClass, key_of,
+};
 use trimtab_policy::{StoredProtections, holds, mutant};
 use trimtab_runtime::worker::Failure;
 
+use self::partial::PartialScan;
+pub use self::partial::with_scope;
 use super::notes::ActionNote;
 use super::pages::{ENTRY_BYTES, MAGIC, Observation, PAGE_ENTRIES, PageIndex, progress_number, seconds, short_key};
+use super::spelling::{stored_spelling, update_mark};
 use super::{Activity, ClearedMark, MARKS, OWN, PAGES, protections, state_subject};
 
 /// The longest gap between two observations that counts as idle time, in seconds.
@@ -72,6 +81,28 @@ impl Activity {
     }
 }
 
+/// Up to when scans have attributed the activity times of a Pulsar subscriber to actions and loads.
+pub(super) async fn explained_until_ms(
+    activity: &Activity,
+    log: &SubscriberCandidate,
+    subject: &str,
+) -> Result<i64, Failure> {
+    let (own, protections, marks) = Default::default();
+    let scan = ScanHistory { activity: activity.clone(), own, protections, marks };
+    let mut shard = scan.shard(group_of(&log.subject), false).await?;
+    shard.switch_topic(log.parent_subject().to_owned()).await?;
+    Ok(shard.old_entry(short_key(subject)).map_or(0, Observation::explained_until_ms))
+}
+
+/// A Pulsar cursor's stored activity time, if a load explains it. The next load can remove the evidence for that.
+fn load_time_ms(log: &SubscriberCandidate, subscriber: &Subscriber) -> Option<i64> {
+    let Log::Pulsar(topic) = &log.log else { return None };
+    // A loaded partition may have earlier activity that it has not stored yet.
+    let is_explained = subscriber.alive_ms == 0 && subscriber.connected.gap() != Some(Gap::BrokerNotAsked);
+    let cursor = topic.cursors.present()?.iter().find(|cursor| cursor.name == subscriber.name)?;
+    (is_explained && subscriber.progress.present().is_some()).then_some(cursor.last_active_ms)
+}
+
 /// The subscriber state that one scan uses.
 pub struct ScanHistory {
     pub(crate) activity: Activity,
@@ -105,6 +136,7 @@ impl ScanHistory {
             behind_s: 0,
             prefix,
             inherited: None,
+            partial: None,
             record,
             new: PageIndex { generation: old.generation + 1, ..PageIndex::default() },
             old,
@@ -135,6 +167,7 @@ pub struct ShardHistory {
     prefix: String,
     /// Where `old` is stored, if it was inherited from another group.
     inherited: Option<String>,
+    partial: Option<PartialScan>,
     record: bool,
     old: PageIndex,
     revision: Option<u64>,
@@ -201,25 +234,45 @@ impl ShardHistory {
             if log.subscribers[index].class != SubscriberClass::User {
                 continue;
             }
-            if !holds(log, index) {
+            let (is_known, has_backlog) = (log.subscribers[index].progress.present().is_some(), holds(log, index));
+            if let Some(partial) = &mut self.partial {
+                // A partition outside the scope may have a backlog.
+                if !is_known && !has_backlog {
+                    continue;
+                }
+                partial.observed.insert(key);
+                partial.now = seconds(now_ms);
+            }
+            if let Some(note) = self.own.get(&key).filter(|note| is_known && note.overwritten.is_some())
+                && !note.restore_times(&mut log.subscribers[index])
+            {
+                self.obsolete_notes.push(subject.clone());
+            }
+            if !has_backlog {
                 // The subscriber has consumed its whole backlog since it was marked.
                 if self.old_entry(key).is_some_and(|known| self.is_marked(key, known)) {
                     self.caught_up.insert(key, subject);
                 }
                 continue;
             }
+            let spelling = stored_spelling(log, &log.subscribers[index]);
+            let load_ms = load_time_ms(log, &log.subscribers[index]).unwrap_or(0).min(now_ms);
             let is_unpartitioned = log.subject == self.topic;
             let subscriber = &mut log.subscribers[index];
             if is_unpartitioned {
-                self.compare_clocks(key, subscriber);
+                self.compare_clocks(key, subscriber, spelling);
             }
             let entry = match self.topic_entries.get(&key) {
                 Some(entry) => Some(*entry),
-                None => self.next_entry(key, &subject, subscriber, now_ms),
+                None => self.next_entry(key, &subject, subscriber, spelling, now_ms),
             };
-            let Some(entry) = entry else { continue };
+            let Some(mut entry) = entry else { continue };
+            entry.own_until = entry.own_until.max(seconds(load_ms));
             self.topic_entries.insert(key, entry);
-            if subscriber.alive_ms <= i64::from(entry.own_until) * 1000 {
+            // Revalidation discounts activity times only for Pulsar.
+            let is_pulsar = matches!(log.log, Log::Pulsar(_));
+            let until_ms = if is_pulsar { entry.explained_until_ms() } else { i64::from(entry.own_until) * 1000 };
+            if subscriber.alive_ms <= until_ms {
                 subscriber.alive_ms = 0;
             }
             if let Some(own) = self.own.get(&key) {
@@ -234,7 +287,7 @@ impl ShardHistory {
             }
             if entry.marked {
                 let mark = self.activity.document::<Mark>(MARKS, &self.activity.key(&subject)).await?;
-                subscriber.mark = mark.map(|(mark, _)| mark);
+                log.subscribers[index].mark = mark.map(|(mark, _)| update_mark(log, index, mark));
             }
         }
         Ok(())
@@ -243,9 +296,13 @@ impl ShardHistory {
     /// Measures clock skew. A node that changed since the last observation must have a later modification time, unless
     /// the target's clock is behind. Progress that came from a broker does not show when the node was written, so it is
     /// ignored.
-    fn compare_clocks(&mut self, key: u64, subscriber: &Subscriber) {
+    fn compare_clocks(&mut self, key: u64, subscriber: &Subscriber, spelling: Option<u64>) {
         let (Some(known), Some(progress)) = (self.old_entry(key), subscriber.progress.present()) else { return };
-        if known.progress != progress_number(progress) && subscriber.connected.present().is_none() {
+        // A new ledger changes the spelling of a position before its node is written.
+        if known.progress != progress_number(progress)
+            && spelling.is_none_or(|stored| stored != known.progress)
+            && subscriber.connected.present().is_none()
+        {
             let written = seconds(subscriber.seen.modified_ms);
             self.behind_s = self.behind_s.max(known.last.saturating_sub(written));
         }
@@ -277,7 +334,14 @@ impl ShardHistory {
     }
 
     /// Computes the new history entry of a subscriber.
-    fn next_entry(&mut self, key: u64, subject: &str, subscriber: &Subscriber, now_ms: i64) -> Option<Observation> {
+    fn next_entry(
+        &mut self,
+        key: u64,
+        subject: &str,
+        subscriber: &Subscriber,
+        spelling: Option<u64>,
+        now_ms: i64,
+    ) -> Option<Observation> {
         let known = self.old_entry(key).copied();
         let now = seconds(now_ms);
         let Evidence::Present(progress) = &subscriber.progress else {
@@ -292,13 +356,15 @@ impl ShardHistory {
         if found_alive > 0 && !is_at_noted_position {
             self.obsolete_notes.push(subject.to_owned());
         }
-        let own = noted.filter(|own| own.chain.last() == Some(progress));
+        let is_current = |recorded: u64| recorded == number || Some(recorded) == spelling;
+        let own = noted.filter(|own| own.chain.last().is_some_and(|last| is_current(progress_number(last))));
+        let is_visited = own.is_some_and(|own| own.overwritten.is_some());
         let own_until = own.map_or(0, |own| seconds(own.until_ms));
         let fresh = Observation { progress: number, since: now, last: now, own_until, sightings: 1, marked: false };
         let Some(known) = known else { return Some(fresh) };
         // Otherwise two scanners that scan in quick succession would clear each other's marks forever.
         let now = if known.last.saturating_sub(now) <= MAX_CLOCK_LEAD_S { now.max(known.last) } else { now };
-        let same = known.progress == number || mutant!(IgnoreProgress);
+        let same = is_current(known.progress) || mutant!(IgnoreProgress);
         let ours = own.is_some_and(|own| own.chain.iter().any(|progress| progress_number(progress) == known.progress));
         // A gap between scans counts as at most 7 days of idle time, because a clock jump looks the same.
         let unseen = now.saturating_sub(known.last).saturating_sub(MAX_IDLE_GAP_S);
@@ -310,7 +376,7 @@ impl ShardHistory {
             }
             return Some(fresh);
         }
-        if ours {
+        if ours && !is_visited {
             self.obsolete_notes.push(subject.to_owned());
         }
         let own_until = known.own_until.max(own_until);
@@ -324,7 +390,7 @@ impl ShardHistory {
         }
         // An identical time means that the same snapshot was scanned again.
         let sightings = known.sightings.saturating_add(u16::from(now > known.last));
-        let marked = self.is_marked(key, &known) && same;
+        let marked = self.is_marked(key, &known) && (same || is_visited);
         Some(Observation {
             progress: number,
             since: known.since.saturating_add(unseen),
@@ -353,25 +419,16 @@ impl ShardHistory {
         let caught_up =
             std::mem::take(&mut self.caught_up).into_iter().filter(|(key, _)| !self.topic_entries.contains_key(key));
         self.cleared.extend(caught_up.map(|(_, subject)| ClearedMark { subject, gone: false }));
-        let mut entries: Vec<(u64, Observation)> = self.topic_entries.drain().collect();
-        entries.sort_unstable_by_key(|(key, _)| *key);
-        if !self.record {
-            entries.clear();
+        let entries: Vec<(u64, Observation)> = self.topic_entries.drain().collect();
+        let topic = std::mem::replace(&mut self.topic, next);
+        match &mut self.partial {
+            _ if !self.record || entries.is_empty() => {}
+            Some(partial) => partial.entries.entry(topic).or_default().extend(entries),
+            None => self.append(&topic, entries).await?,
         }
-        for (key, entry) in &entries {
-            if self.page.is_empty() {
-                self.page_first.clone_from(&self.topic);
-                self.page.extend_from_slice(MAGIC);
-            }
-            entry.write(*key, &mut self.page);
-            // A topic can have more subscribers than fit on a page. Several pages then start with it.
-            if self.page.len() >= PAGE_ENTRIES * ENTRY_BYTES {
-                self.write_page().await?;
-            }
-        }
-        self.topic = next;
-        // The page that starts before the topic may end with it. A topic before the first page has no history.
-        let begins = self.old.firsts.partition_point(|first| *first < self.topic).saturating_sub(1);
+        // The pages that start last before the topic may have it. A topic before the first page has no history.
+        let before = &self.old.firsts[..self.old.firsts.partition_point(|first| *first < self.topic)];
+        let begins = before.iter().rposition(|first| Some(first) != before.last()).map_or(0, |other| other + 1);
         let pages = begins..self.old.firsts.partition_point(|first| *first <= self.topic);
         self.old_pages.retain(|number, _| pages.contains(number));
         for number in pages {
@@ -379,6 +436,23 @@ impl ShardHistory {
                 let page = self.read_page(number).await?;
                 self.old_pages.insert(number, page);
             }
+        }
+        Ok(())
+    }
+
+    /// Adds entries to the new history. If they do not fit on one page, several pages start with `topic`.
+    async fn append(&mut self, topic: &str, mut entries: Vec<(u64, Observation)>) -> Result<(), Failure> {
+        entries.sort_unstable_by_key(|(key, _)| *key);
+        for (key, entry) in entries {
+            // The last page belongs in the index even if it is full.
+            if self.page.len() >= PAGE_ENTRIES * ENTRY_BYTES {
+                self.write_page().await?;
+            }
+            if self.page.is_empty() {
+                topic.clone_into(&mut self.page_first);
+                self.page.extend_from_slice(MAGIC);
+            }
+            entry.write(key, &mut self.page);
         }
         Ok(())
     }
@@ -442,6 +516,9 @@ impl ShardHistory {
             return Ok(Vec::new());
         }
         self.switch_topic(String::new()).await?;
+        if let Some(partial) = self.partial.take() {
+            self.merge(partial).await?;
+        }
         if let Some(page) = self.page.strip_prefix(MAGIC) {
             self.new.last = BASE64.encode(page);
             self.new.firsts.push(std::mem::take(&mut self.page_first));
@@ -457,6 +534,8 @@ impl ShardHistory {
         if self.old.firsts.len() > 1 || self.new.firsts.len() > 1 {
             self.delete_old_pages().await?;
         }
+        self.obsolete_notes.sort();
+        self.obsolete_notes.dedup();
         for subject in &self.obsolete_notes {
             store.delete(OWN, &self.activity.key(subject), Expect::Anything).await?;
         }

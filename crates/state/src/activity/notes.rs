@@ -5,6 +5,7 @@ use trimtab_bus::Expect;
 use trimtab_events::{ObservedPosition, Subscriber, SubscriberCandidate};
 use trimtab_runtime::worker::Failure;
 
+use super::visits::Overwritten;
 use super::{Activity, OWN, state_subject};
 
 /// What trimtab's own actions did to a subscriber or found out about it. Keeps scans from mistaking an action for
@@ -23,6 +24,9 @@ pub(super) struct ActionNote {
     /// not persisted. Kept for the next action while the subscriber's progress is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stood: Option<UnpersistedPosition>,
+    /// The note is kept for as long as these apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) overwritten: Option<Overwritten>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +36,8 @@ pub(super) struct UnpersistedPosition {
 }
 
 impl ActionNote {
-    fn new(subject: String) -> ActionNote {
-        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, stood: None }
+    pub(super) fn new(subject: String) -> ActionNote {
+        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, stood: None, overwritten: None }
     }
 
     /// Adds the unpersisted position to a subscriber, unless the subscriber has moved since.

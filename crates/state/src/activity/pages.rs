@@ -19,7 +19,7 @@ pub(super) struct Observation {
     pub(super) since: u32,
     /// When the subscriber was last observed, in seconds since 1970.
     pub(super) last: u32,
-    /// Activity times up to this time were caused by trimtab's own actions.
+    /// Activity times up to this time were caused by trimtab's own actions or by loading the topic.
     pub(super) own_until: u32,
     /// The number of finished scans that saw this progress.
     pub(super) sightings: u16,
@@ -28,6 +28,11 @@ pub(super) struct Observation {
 }
 
 impl Observation {
+    /// The last millisecond of `own_until`.
+    pub(super) fn explained_until_ms(&self) -> i64 {
+        i64::from(self.own_until) * 1000 + 999
+    }
+
     pub(super) fn write(&self, key: u64, to: &mut Vec<u8>) {
         to.extend_from_slice(&key.to_be_bytes());
         to.extend_from_slice(&self.progress.to_be_bytes());

@@ -67,12 +67,23 @@ pub fn check_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64
     if let Some(excess) = check_totals(proposed, caps) {
         return Some(format!("{excess}; review the plan, then raise the limit"));
     }
-    let total = report.survey.as_ref().map_or(user_topics, |survey| survey.ledgers);
-    let shares = Shares { resources: share(proposed.acts, total), bytes: byte_share(proposed.bytes, report.bytes) };
+    let (shares, total) = Shares::of(report, user_topics);
     (report.scope.topic.is_none() && shares.largest() > caps.max_share).then(|| {
         let (excess, limit) = (shares.describe(report, total, caps), sufficient_limit(shares.largest()));
         format!("{excess}; review the plan, then use --max-share {limit}")
     })
+}
+
+/// `caps`, with `max_acts`, `max_bytes` and `max_share` raised as far as the scan needs.
+pub fn sufficient_caps(report: &ScanReport, user_topics: u64, caps: &Caps) -> Caps {
+    let share = Shares::of(report, user_topics).0.largest();
+    let exceeds_share = report.scope.topic.is_none() && share > caps.max_share;
+    Caps {
+        max_acts: caps.max_acts.max(report.proposed.acts),
+        max_bytes: caps.max_bytes.max(report.proposed.bytes),
+        max_share: if exceeds_share { sufficient_limit(share) } else { caps.max_share },
+        ..*caps
+    }
 }
 
 /// Checks an incremental scan, together with the `others` since the last full scan, against that scan's totals.
@@ -128,6 +139,12 @@ struct Shares {
 }
 
 impl Shares {
+    /// The shares of a full scan, and its number of resources.
+    fn of(report: &ScanReport, user_topics: u64) -> (Shares, u64) {
+        let (proposed, total) = (report.proposed, report.survey.as_ref().map_or(user_topics, |survey| survey.ledgers));
+        (Shares { resources: share(proposed.acts, total), bytes: byte_share(proposed.bytes, report.bytes) }, total)
+    }
+
     fn largest(&self) -> f64 {
         self.resources.max(self.bytes.unwrap_or(1.0))
     }

@@ -8,8 +8,10 @@ use trimtab_events::{
     Candidate, Cursor, CursorKind, Evidence, LedgerCandidate, Loaded, Log, Partition, Policies, Subscriber,
     SubscriberCandidate, SubscriberClass, split_subscriber,
 };
+use trimtab_target_api::internal::respell;
 use trimtab_target_api::{Class, Result, TargetError};
 
+use super::metadata::digest_of;
 use super::names::TopicName;
 
 /// A cursor's last-active time within this distance of a ledger's closing time is attributed to a topic load.
@@ -123,7 +125,14 @@ pub(super) fn of_partition(topic: LedgerCandidate, others: impl Iterator<Item = 
 fn subscribers_of(topic: &LedgerCandidate, group: &[LedgerCandidate], incomplete: bool) -> SubscriberCandidate {
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);
     let subscribers = cursors.iter().map(|cursor| subscriber(group, topic, cursor, incomplete)).collect();
-    let log = Log::Pulsar(Box::new(without_details(topic.clone())));
+    let mut log = without_details(topic.clone());
+    if let Evidence::Present(kept) = &mut log.cursors {
+        // Histories, marks and plans can have the digest of the stored spelling.
+        for (kept, cursor) in kept.iter_mut().zip(cursors).filter(|(_, one)| respelled_progress(topic, one).is_some()) {
+            kept.detail.clone_from(&cursor.detail);
+        }
+    }
+    let log = Log::Pulsar(Box::new(log));
     SubscriberCandidate { subject: topic.subject.clone(), log, subscribers }
 }
 
@@ -186,13 +195,14 @@ fn stored_activity_ms(cursor: &Cursor) -> i64 {
 }
 
 /// The time of the last consumer activity. A stored time is ignored if a topic load explains it: loading marks every
-/// cursor as active, and writes the same time as the closing time of the last ledger.
+/// cursor as active, and writes the same time as the closing time of the last ledger. An empty ledger is
+/// dropped instead, so only the time of the ledger list shows that load.
 fn consumer_activity_ms(topic: &LedgerCandidate, cursor: &Cursor) -> i64 {
     let told = cursor.detail.as_ref().and_then(|detail| detail.told).map_or(0, |told| told.active_ms);
     let at = cursor.last_active_ms;
     let ledgers = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let load = |closed_ms: i64| closed_ms > 0 && (at - closed_ms).abs() <= LOAD_WITHIN_MS;
-    if ledgers.iter().any(|info| load(info.closed_ms)) { told } else { at.max(told) }
+    if load(topic.seen.modified_ms) || ledgers.iter().any(|info| load(info.closed_ms)) { told } else { at.max(told) }
 }
 
 /// The number of consumers that brokers reported. A total of 0 counts only if every partition was reported.
@@ -203,6 +213,15 @@ fn connected(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<u32> {
         0 if told.is_empty() || told.contains(&None) => Evidence::not_read(),
         sum => Evidence::Present(sum),
     }
+}
+
+/// The progress that a cursor at the end of a ledger will have after the next load. Not for a partition: its candidate
+/// lacks the other partitions' cursors, so a digest that is already in a history could not be recognised.
+fn respelled_progress(topic: &LedgerCandidate, cursor: &Cursor) -> Option<String> {
+    let (stored, detail) = (*cursor.mark_delete.present()?, cursor.detail.as_ref()?);
+    let respelled = Some(respell(topic, stored)).filter(|at| *at != stored && topic.partition == Partition::None)?;
+    let without_holes = |at| format!("{:x}.{}", detail.seen.created_zxid, digest_of(at, &[]));
+    (detail.progress == without_holes(stored)).then(|| without_holes(respelled))
 }
 
 fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
@@ -229,7 +248,7 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
         let Some(detail) = &cursor.detail else { return Evidence::not_read() };
         hash.update(part.subject.as_bytes());
         hash.update([0]);
-        hash.update(detail.progress.as_bytes());
+        hash.update(respelled_progress(part, cursor).as_ref().unwrap_or(&detail.progress).as_bytes());
         // A connected consumer counts as activity even if the cursor does not move, and so does its disconnection.
         if detail.told.is_some_and(|told| told.consumers > 0) {
             hash.update([1]);

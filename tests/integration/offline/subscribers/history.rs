@@ -14,7 +14,7 @@ use super::builders::*;
 
 const SUB: CursorKind = CursorKind::Subscription;
 
-fn store(directory: &tempfile::TempDir) -> Arc<dyn Store> {
+pub(super) fn store(directory: &tempfile::TempDir) -> Arc<dyn Store> {
     Arc::new(SqliteStore::open(directory.path().join("state.db")).unwrap())
 }
 
@@ -23,7 +23,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// A log whose only subscriber is at an entry of ledger 1.
-fn log_at(topic_name: &str, entry: i64) -> SubscriberCandidate {
+pub(super) fn log_at(topic_name: &str, entry: i64) -> SubscriberCandidate {
     let mut candidate = topic(&[("old", SUB, 1, entry)]);
     candidate.subject = format!("persistent://t/n/{topic_name}");
     let mut log = pulsar(candidate, vec![subscriber("old", 0)]);
@@ -32,7 +32,7 @@ fn log_at(topic_name: &str, entry: i64) -> SubscriberCandidate {
     log
 }
 
-async fn scan_logs(activity: &Activity, logs: &mut [SubscriberCandidate], now_ms: i64) -> Vec<String> {
+pub(super) async fn scan_logs(activity: &Activity, logs: &mut [SubscriberCandidate], now_ms: i64) -> Vec<String> {
     let watch = activity.begin().await.unwrap();
     let mut shard = watch.shard("t/n", true).await.unwrap();
     for log in logs.iter_mut() {

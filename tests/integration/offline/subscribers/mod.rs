@@ -3,9 +3,11 @@
 mod agreement;
 mod builders;
 mod cases;
+mod filters;
 mod history;
 mod jetstream;
 mod jetstream_responses;
+mod loads;
 mod reports;
 mod retention;
 mod unplanned;

@@ -1,17 +1,19 @@
 //! The subscriber history of the shard that is being evaluated.
 
 use tokio::task::JoinHandle;
-use trimtab_events::SubscriberCandidate;
 use trimtab_events::names::group_of;
+use trimtab_events::{Scope, SubscriberCandidate};
 use trimtab_target_api::Class;
 
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::{ClearedMark, ScanHistory, ShardHistory};
+use trimtab_state::internal::with_scope;
 
 /// A live shard has one history. A snapshot is a single unnamed shard, with one history per namespace or region.
 pub(crate) struct History<'a> {
     watch: &'a ScanHistory,
     shard: &'a str,
+    scope: &'a Scope,
     record: bool,
     /// The group that is open and its history.
     open: Option<(String, ShardHistory)>,
@@ -23,19 +25,20 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Opens the history at the first subscriber. With `record`, saves what the scan sees.
-    pub(crate) fn on_demand(watch: &'a ScanHistory, shard: &'a str, record: bool) -> History<'a> {
-        History { watch, shard, record, open: None, complete: true, writing: None }
+    pub(crate) fn on_demand(watch: &'a ScanHistory, shard: &'a str, scope: &'a Scope, record: bool) -> History<'a> {
+        History { watch, shard, scope, record, open: None, complete: true, writing: None }
     }
 
     /// Opens the history now, under a lease, so that the marks of a shard without subscribers are cleared too.
     pub(crate) async fn leased(
         watch: &'a ScanHistory,
         shard: &'a str,
+        scope: &'a Scope,
         record: bool,
         fence: u64,
     ) -> Result<History<'a>, Failure> {
-        let open = Some((shard.to_owned(), watch.shard(shard, record).await?.with_fence(fence)));
-        Ok(History { open, ..History::on_demand(watch, shard, record) })
+        let open = Some((shard.to_owned(), with_scope(watch.shard(shard, record).await?, scope).with_fence(fence)));
+        Ok(History { open, ..History::on_demand(watch, shard, scope, record) })
     }
 
     pub(crate) fn current(&mut self) -> Option<&mut ShardHistory> {
@@ -46,7 +49,7 @@ impl<'a> History<'a> {
         let group = if self.shard.is_empty() { group_of(&log.subject) } else { self.shard };
         if self.open.as_ref().is_none_or(|(open, _)| open != group) {
             self.wait_for_write().await?;
-            let next = (group.to_owned(), self.watch.shard(group, self.record).await?);
+            let next = (group.to_owned(), with_scope(self.watch.shard(group, self.record).await?, self.scope));
             if let Some((_, previous)) = self.open.replace(next) {
                 self.writing = Some(tokio::spawn(previous.finish(std::mem::replace(&mut self.complete, true))));
             }

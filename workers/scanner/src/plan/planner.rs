@@ -69,7 +69,7 @@ impl Planner {
             scope,
             now_ms,
             explain,
-            watch: watch.as_ref().map(|watch| (watch, self.remember && scope.whole_namespaces())),
+            watch: watch.as_ref().map(|watch| (watch, self.remember)),
             sightings: sightings.filter(|_| self.orphans),
         };
         Ok(planning.run_with_notes(scan, each).await?)

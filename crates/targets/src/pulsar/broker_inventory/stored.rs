@@ -150,8 +150,8 @@ impl RawCursor {
             parts_of_batches: 0,
             properties: self.properties.into_iter().flatten().collect(),
             cursor_properties: Vec::new(),
-            // The API omits the last activity. It cannot be later than the last write, so that counts as activity.
-            last_active_ms: seen.modified_ms,
+            // The API omits the last activity. The last write is no substitute, because every unload is one.
+            last_active_ms: 0,
             idle_since_ms: 0,
         };
         Ok(CursorNode { seen, info })
