@@ -27,6 +27,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     args.source.apply_all(&mut configs)?;
     for config in &mut configs {
         config.override_bus(args.nats.as_deref());
+        args.caps.apply_unchecked(config)?;
     }
     if let Some(file) = &args.snapshot {
         super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;

@@ -26,6 +26,12 @@ pub struct CapArgs {
 
 impl CapArgs {
     pub(crate) fn apply(&self, config: &mut ProcessConfig) -> anyhow::Result<()> {
+        self.apply_unchecked(config)?;
+        Ok(config.check()?)
+    }
+
+    /// For a configuration that is not complete yet.
+    pub(crate) fn apply_unchecked(&self, config: &mut ProcessConfig) -> anyhow::Result<()> {
         let caps = &mut config.caps;
         caps.max_acts = self.max_acts.unwrap_or(caps.max_acts);
         caps.max_share = self.max_share.unwrap_or(caps.max_share);
@@ -34,6 +40,6 @@ impl CapArgs {
             let bytes = parse_size(text).map_err(|why| Usage(format!("--max-bytes: {why}")))?;
             caps.max_bytes = u64::try_from(bytes).unwrap_or(0);
         }
-        Ok(config.check()?)
+        Ok(())
     }
 }

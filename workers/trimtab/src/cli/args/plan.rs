@@ -25,6 +25,9 @@ pub struct PlanArgs {
     /// The part of the cluster to scan.
     #[command(flatten)]
     pub scope: ScopeArgs,
+    /// The safety limits.
+    #[command(flatten)]
+    pub(crate) caps: CapArgs,
     /// Print the reasons for every resource, including those that are kept, or only for TOPIC
     #[arg(long, value_name = "TOPIC", num_args = 0..=1, default_missing_value = "", help_heading = OUTPUT)]
     pub explain: Option<String>,

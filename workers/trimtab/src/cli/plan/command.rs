@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::parser::ValueSource;
+use trimtab_state::caps::Caps;
 
 use crate::cli::runtime;
 use crate::config::{ProcessConfig, System};
@@ -59,6 +60,20 @@ impl ApplyCommand {
             _ => {}
         }
         Ok(ApplyCommand { options: words })
+    }
+
+    /// Sets each limit in which `needed` differs from `current`.
+    pub(crate) fn with_caps(mut self, current: &Caps, needed: &Caps) -> ApplyCommand {
+        let values =
+            |caps: &Caps| [caps.max_acts.to_string(), format!("{}B", caps.max_bytes), caps.max_share.to_string()];
+        let flags = ["--max-acts", "--max-bytes", "--max-share"].into_iter().zip(values(current)).zip(values(needed));
+        for ((flag, _), value) in flags.filter(|((_, current), needed)| current != needed) {
+            match self.options.iter_mut().skip_while(|word| *word != flag).nth(1) {
+                Some(typed) => *typed = value,
+                None => self.options.extend([flag.to_owned(), value]),
+            }
+        }
+        self
     }
 
     /// The command for `file`, quoted for a shell.

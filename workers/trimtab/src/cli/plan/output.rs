@@ -1,7 +1,7 @@
 //! The output of `plan`: one plan, or a section for each target and their total.
 
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
@@ -39,12 +39,8 @@ pub(super) fn print_result(
         print_unsaved(plans.iter().flatten().any(|plan| plan.findings.groups.has_actions()), args, configs);
     }
     for ((config, plan), file) in configs.iter().zip(&plans).zip(files) {
-        if let (Some(_), Some(file)) = (plan, file) {
-            println!(
-                "Saved the plan for {}. To execute it: {}",
-                config.target(),
-                ApplyCommand::as_typed(config)?.line(file)?
-            );
+        if let (Some(plan), Some(file)) = (plan, file) {
+            println!("Saved the plan for {}. To execute it: {}", config.target(), apply_line(plan, config, file)?);
         }
     }
     Ok(total.exit)
@@ -69,7 +65,7 @@ fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -
         println!("{}", describe_changes(std::slice::from_ref(config)));
     }
     match (&args.out, &args.snapshot) {
-        (Some(file), _) => println!("Saved the plan. To execute it: {}", ApplyCommand::as_typed(config)?.line(file)?),
+        (Some(file), _) => println!("Saved the plan. To execute it: {}", apply_line(plan, config, file)?),
         (None, Some(_)) => {
             let scheme = if config.system == System::Hedwig { "hedwig+zk" } else { "zk" };
             print_unsaved(false, args, &[]);
@@ -78,6 +74,11 @@ fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -
         (None, None) => print_unsaved(plan.findings.groups.has_actions(), args, std::slice::from_ref(config)),
     }
     Ok(())
+}
+
+fn apply_line(plan: &TargetPlan, config: &ProcessConfig, file: &Path) -> anyhow::Result<String> {
+    let needed = plan.findings.sufficient_caps(&config.caps);
+    Ok(ApplyCommand::as_typed(config)?.with_caps(&config.caps, &needed).line(file)?)
 }
 
 fn print_unsaved(has_actions: bool, args: &PlanArgs, live: &[ProcessConfig]) {

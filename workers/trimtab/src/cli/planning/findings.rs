@@ -3,6 +3,8 @@
 use trimtab_events::{Accounting, PlanNotes, ScanReport};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, PlanSummary};
+use trimtab_state::caps::Caps;
+use trimtab_state::internal::sufficient_caps;
 use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 use crate::cli::table::{self, Groups};
@@ -73,9 +75,17 @@ impl Findings {
 
     /// The check that `apply` makes, with the configured limits. It only informs here.
     pub(crate) fn exceeded_limit(&self, config: &ProcessConfig) -> Option<String> {
-        let proposed = self.planned.report.proposed.and(self.notes.side_effects.unwrap_or_default());
-        let at_most = ScanReport { proposed, ..self.planned.report.clone() };
         check_ledger_ids(&self.planned.problems)
-            .or_else(|| check_caps(&at_most, self.planned.user_topics, None, &config.caps))
+            .or_else(|| check_caps(&self.with_side_effects(), self.planned.user_topics, None, &config.caps))
+    }
+
+    /// The lowest limits from `caps` upwards under which `apply` accepts the plan.
+    pub(crate) fn sufficient_caps(&self, caps: &Caps) -> Caps {
+        sufficient_caps(&self.with_side_effects(), self.planned.user_topics, caps)
+    }
+
+    fn with_side_effects(&self) -> ScanReport {
+        let proposed = self.planned.report.proposed.and(self.notes.side_effects.unwrap_or_default());
+        ScanReport { proposed, ..self.planned.report.clone() }
     }
 }
