@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::Policy;
+use trimtab_events::LedgerCandidate;
+
 pub use crate::consent::{Consent, LoadSettings};
+pub use crate::subscribers::decide_subscribers_up_to;
 pub use crate::unplanned::{Change, Circumstances, Comparison, compare_topic};
+use crate::{Policy, Trust};
 
 /// Makes a full scan warn of each topic in a topic policies file that it did not see. The hash does not change.
 pub fn expect_topics(mut policy: Policy, topics: BTreeSet<String>) -> Policy {
@@ -19,6 +22,11 @@ pub fn with_load_settings(mut policy: Policy, settings: LoadSettings) -> Policy 
     }
     policy.load = settings.into();
     policy
+}
+
+/// Whether the rule of a subscription sets `trust = "field"`.
+pub fn trusts_stored_times(policy: &Policy, target: &str, topic: &LedgerCandidate, subscription: &str) -> bool {
+    policy.topic_rule(target, topic, Some(subscription)).is_some_and(|rule| rule.trust == Trust::Field)
 }
 
 /// Whether a Pulsar topic may be loaded.

@@ -41,6 +41,7 @@ impl Executor {
             before,
             evidence,
             cluster: self.cluster.as_deref(),
+            fingerprint: &self.fingerprint,
             confirmation: &confirmation.answers,
         };
         let entry = Entry {

@@ -1,7 +1,9 @@
 //! Calls the target to execute an action, then reads the metadata again.
 
 use tracing::{Instrument, info, info_span, warn};
-use trimtab_events::{Candidate, Decision, LedgerSet, Status, SubscriberCandidate, TopicState, Verdict, show_ledgers};
+use trimtab_events::{
+    Candidate, Decision, LedgerSet, Log, Status, SubscriberCandidate, TopicState, Verdict, show_ledgers,
+};
 use trimtab_policy::internal::Circumstances;
 use trimtab_policy::measure_storage;
 use trimtab_runtime::worker::Failure;
@@ -47,8 +49,8 @@ impl Executor {
         }
         // The metadata determines the result, whatever the call returned.
         let observed = self.parts.inventory.observe(&decision.subject).await;
-        if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &observed) {
-            self.save_subscriber_state(decision, effect, log).await;
+        if let (Candidate::Subscriber(old), Ok(Some(Candidate::Subscriber(new)))) = (seen, &observed) {
+            self.save_subscriber_state(decision, result.as_ref().ok(), [old, new], last_check.had_clients()).await;
         }
         let after = match &observed {
             Ok(observed) => {
@@ -72,6 +74,7 @@ impl Executor {
         };
         let mut conclusion = verify_action(decision, before, result, after);
         let (gone, _) = freed_ledgers(conclusion.before.as_ref(), conclusion.after.as_ref());
+        self.turns.record_freed(decision, &gone);
         let may_have_acted = conclusion.status != Status::Skipped || last_check.has_sent();
         match (seen.topic(), &observed) {
             (Some(topic), Ok(after)) if may_have_acted => {
@@ -101,12 +104,23 @@ impl Executor {
     /// Records where the action left a subscriber, so that later scans do not take the move for activity. This applies
     /// only if the subscriber is at exactly that position: one that is further ahead has resumed. If the action found
     /// the subscriber active, records that instead.
-    async fn save_subscriber_state(&self, decision: &Decision, effect: &Effect, log: &SubscriberCandidate) {
+    async fn save_subscriber_state(
+        &self,
+        decision: &Decision,
+        effect: Option<&Effect>,
+        [before, log]: [&SubscriberCandidate; 2],
+        had_clients: bool,
+    ) {
         let Some(consume) = &decision.consume else { return };
         let (name, now) = (&consume.subscription, self.now_ms());
-        let noted = if effect.skipped.as_ref().is_some_and(|skipped| skipped.alive) {
+        let alive = effect.filter(|effect| effect.skipped.as_ref().is_some_and(|skipped| skipped.alive));
+        let moved_to =
+            effect.filter(|effect| effect.skipped.is_none()).map(|effect| effect.left_at.unwrap_or(consume.to));
+        let noted = if let Some(effect) = alive {
             self.parts.activity.record_activity(log, name, effect.stood_at, now).await
-        } else if effect.skipped.is_none() && log.position(name) == Some(effect.left_at.unwrap_or(consume.to)) {
+        } else if matches!(log.log, Log::Pulsar(_)) {
+            return self.save_visit(decision, [before, log], moved_to, had_clients).await;
+        } else if moved_to.is_some() && log.position(name) == moved_to {
             let own = consume.stale.iter().find(|stale| stale.subscription == *name);
             let decided = own.map(|stale| stale.progress.as_str()).unwrap_or_default();
             self.parts.activity.record_own_progress(log, name, decided, now).await

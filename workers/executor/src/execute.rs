@@ -8,7 +8,7 @@ use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::internal::last_check::{LastCheck, Withheld};
-use trimtab_target_api::{Class, Permit};
+use trimtab_target_api::{Class, Confirmation, Permit};
 
 use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
@@ -50,7 +50,7 @@ impl Executor {
                 let _claim = self.intents.guard(&key);
                 let started = self.now_ms();
                 let reserved = self.intents.earlier_reservation(&key);
-                let conclusion = self.attempt_action(origin, decision, reserved.is_some(), out).await?;
+                let conclusion = self.attempt_action(origin, decision, reserved.is_some(), None, out).await?;
                 let outcome = self.finish_action(decision, conclusion, started, out).await?;
                 if let Some(bytes) = reserved.filter(|_| !has_reservation(&outcome)) {
                     let effects = LoadEffects::of(&decision.reasons).bytes;
@@ -87,11 +87,13 @@ impl Executor {
     }
 
     /// Runs the steps of one action in order: read, revalidate, reserve the budget, record the intent, call.
+    /// `disturbed` is a subscription that is read before and after a trim.
     async fn attempt_action(
         &self,
         origin: Origin,
         decision: &Decision,
         is_reserved: bool,
+        disturbed: Option<&str>,
         out: &Publisher,
     ) -> Result<Conclusion, Failure> {
         let parts = &self.parts;
@@ -101,6 +103,10 @@ impl Executor {
                 "this executor is in dry-run mode; start it with --apply to execute actions",
             ));
         };
+        // Before all checks, because the wait can be long.
+        let is_exclusive = decision.consume.is_some() || disturbed.is_some();
+        let turn =
+            self.stop.run_until_cancelled(self.turns.wait(decision, is_exclusive)).await.ok_or_else(not_started)?;
         if let Some(refusal) = self.target_stop.refusal().await? {
             return Ok(Conclusion::skipped(refusal.rule, refusal.says));
         }
@@ -118,6 +124,13 @@ impl Executor {
         if let Some(refusal) = access.as_ref().and_then(|access| access.refusal.clone()).map(skipped) {
             return Ok(Conclusion::skipped(refusal.rule, refusal.says));
         }
+        let mut subscriptions = None;
+        if let Some(subject) = disturbed {
+            subscriptions = self.stop.run_until_cancelled(self.observe_subscriptions(subject)).await.flatten();
+        }
+        if let Some(log) = &mut subscriptions {
+            parts.activity.recall_marks(log).await?;
+        }
         let mut facts = access.as_ref().map(|access| TopicFacts { wake: access.facts.clone(), own: None });
         let seen =
             self.stop.run_until_cancelled(parts.inventory.observe(&decision.subject)).await.ok_or_else(not_started)?;
@@ -126,9 +139,16 @@ impl Executor {
             Some(seen) => seen,
             None => return Ok(Conclusion::skipped("gone", GONE)),
         };
+        if self.turns.is_covered(decision, &seen) {
+            return self.conclude_covered(decision, &seen).await;
+        }
+        if let Some(subject) = self.disturbed_subscription(decision, &seen).filter(|_| !is_exclusive) {
+            drop((turn, access));
+            return Box::pin(self.attempt_action(origin, decision, is_reserved, Some(&subject), out)).await;
+        }
         let mut decision = decision.clone();
         match &mut seen {
-            Candidate::Ledger(_) => {}
+            Candidate::Ledger(topic) => self.turns.reduce_trim(&mut decision, topic),
             Candidate::Subscriber(log) => self.restore_history(log, &mut decision).await?,
             Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }
@@ -172,11 +192,26 @@ impl Executor {
             return Err(e);
         }
         let conclusion = self.call_target(&revalidated, &seen, before, &last_check, &permit).await?;
+        if let Some((subject, before)) =
+            disturbed.zip(subscriptions).filter(|_| conclusion.unloaded || conclusion.status == Status::Failed)
+            && let Some(after) = self.observe_subscriptions(subject).await
+        {
+            self.save_visit(&revalidated, [&before, &after], None, last_check.had_clients()).await;
+        }
         // A failed call may still take effect, so its records stay.
         if conclusion.status == Status::Skipped {
             parts.activity.withdraw_action(records).await;
         }
         Ok(conclusion.with_notes(confirmation.side_effects))
+    }
+
+    /// Ends an action whose ledgers another one has freed, without a call.
+    async fn conclude_covered(&self, decision: &Decision, seen: &Candidate) -> Result<Conclusion, Failure> {
+        let state = state_of(decision, seen);
+        self.record_intent(decision, &state, seen, &Confirmation::default()).await?;
+        let says = "another action on the topic has already freed these ledgers";
+        let (before, after) = (Some(state.clone()), Some(state));
+        Ok(Conclusion { status: Status::Done, before, after, ..Conclusion::skipped("together", says) })
     }
 
     async fn release_reservation(&self, decision: &Decision, bytes: u64) {

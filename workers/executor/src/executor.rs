@@ -18,6 +18,7 @@ use trimtab_target_api::{Act, Inventory, Mode};
 use crate::intents::Intents;
 use crate::namespaces::Namespaces;
 use crate::stop::TargetStop;
+use crate::turns::Turns;
 
 /// The dependencies and settings of an [`Executor`].
 pub struct ExecutorParts {
@@ -55,6 +56,9 @@ pub struct Executor {
     pub(crate) source: String,
     /// The identity of the cluster, if known.
     pub(crate) cluster: Option<String>,
+    /// Empty unless it says more than the identity.
+    pub(crate) fingerprint: Vec<String>,
+    pub(crate) turns: Turns,
     pub(crate) intents: Intents,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) target_stop: TargetStop,
@@ -85,6 +89,8 @@ impl Executor {
             target_stop: TargetStop::new(parts.scans.clone(), parts.target.clone()),
             source,
             cluster,
+            fingerprint: Vec::new(),
+            turns: Turns::default(),
             parts,
             intents,
             audit_log_failed: AtomicBool::new(false),

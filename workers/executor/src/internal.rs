@@ -19,3 +19,9 @@ pub fn cancelled_by(executor: Executor, stop: CancellationToken) -> Executor {
 pub fn namespaces_of(executor: &Executor) -> Arc<Namespaces> {
     executor.namespaces.clone()
 }
+
+/// Records the cluster's fingerprint with each intent, if it adds to the identity.
+pub fn with_fingerprint(executor: Executor, fingerprint: &[String]) -> Executor {
+    let adds = executor.cluster.is_some() && fingerprint.len() > 1;
+    Executor { fingerprint: if adds { fingerprint.to_vec() } else { Vec::new() }, ..executor }
+}

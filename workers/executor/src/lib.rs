@@ -3,8 +3,9 @@
 //! A decision passes through these files:
 //!
 //! 1. `worker.rs` takes it from the bus and checks its signature and its scan's gate. [`apply`] takes it from a plan.
-//! 2. `execute.rs` claims the action in `intents.rs` and runs the remaining steps in order.
-//! 3. `history.rs` restores what is known about a subscriber.
+//! 2. `execute.rs` claims the action in `intents.rs` and runs the remaining steps in order. `turns.rs` keeps the actions
+//!    on one Pulsar topic apart.
+//! 3. `history.rs` restores what is known about a subscriber. `visit.rs` adds to that after the action.
 //! 4. `revalidate.rs` decides again on fresh metadata.
 //! 5. `audit_log.rs` records the intent, in the format of `records.rs`.
 //! 6. `call.rs` calls the target, whose transport runs `last_check.rs` before each request. For a mark, `mark.rs`
@@ -40,7 +41,9 @@ pub mod retention;
 mod retry;
 mod revalidate;
 mod stop;
+mod turns;
 mod verify;
+mod visit;
 mod worker;
 
 pub use executor::{Executor, ExecutorParts};

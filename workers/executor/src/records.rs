@@ -23,6 +23,9 @@ pub(crate) struct IntentBody<'a> {
     pub(crate) evidence: &'a Candidate,
     /// Written as null if the cluster's identity is unknown.
     pub(crate) cluster: Option<&'a str>,
+    /// Recognises a cluster whose identity is only its address.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    pub(crate) fingerprint: &'a [String],
     /// The server's answers during revalidation, in the target's own format. Null if it was not asked.
     pub(crate) confirmation: &'a Value,
 }
@@ -137,6 +140,7 @@ mod tests {
                 before: &before,
                 evidence: &evidence,
                 cluster,
+                fingerprint: &[],
                 confirmation: &confirmation,
             };
             let expected = json!({

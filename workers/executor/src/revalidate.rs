@@ -2,7 +2,8 @@
 
 use tracing::warn;
 use trimtab_events::internal::load::{LoadEffects, WakeFacts};
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, Verdict, is_abridgement, show_ledgers};
+use trimtab_policy::internal::decide_subscribers_up_to;
 use trimtab_policy::internal::load::with_more_exclusions;
 use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, mutant, protection_of};
 use trimtab_runtime::worker::Failure;
@@ -111,8 +112,14 @@ pub(crate) fn decide_again(
     policy: &Policy,
     context: &Context<'_>,
 ) -> Valid<Decision> {
-    let revalidated =
-        decide_any(seen, policy, context).into_iter().find(|revalidated| revalidated.subject == decision.subject);
+    let decisions = match (seen, &decision.consume) {
+        // A deletion has no bound: it discards the whole backlog.
+        (Candidate::Subscriber(log), Some(consume)) if decision.verdict != Verdict::DeleteSubscription => {
+            decide_subscribers_up_to(log, Some(consume.to), policy, context)
+        }
+        _ => decide_any(seen, policy, context),
+    };
+    let revalidated = decisions.into_iter().find(|revalidated| revalidated.subject == decision.subject);
     let revalidated = revalidated.ok_or_else(|| Conclusion::skipped("gone", GONE))?;
     // A decision's id depends on the node's version, which may have changed. The action keeps its id.
     let revalidated = if mutant!(UseRevalidatedId) { revalidated } else { Decision { id: decision.id, ..revalidated } };
@@ -120,7 +127,7 @@ pub(crate) fn decide_again(
     if let Some(protection) = protection_of(revalidated.verdict, &revalidated.reasons) {
         return Err(Conclusion::skipped(PROTECTED, &protection.says).into());
     }
-    if let Some(changed) = describe_change(decision, &revalidated)
+    if let Some(changed) = describe_change(decision, &revalidated, seen)
         && !mutant!(IgnoreDifference)
     {
         let mut conclusion = Conclusion::skipped("changed", changed);
@@ -139,14 +146,38 @@ pub(crate) fn decide_again(
     Ok(revalidated)
 }
 
+/// Whether an action on a Pulsar subscription is the planned one after the topic's trim, or another move, has run.
+fn is_rest_of_move(planned: &Decision, current: &Decision, topic: &LedgerCandidate) -> bool {
+    let (Some(old), Some(new)) = (&planned.consume, &current.consume) else { return false };
+    let [was, is] = [old, new].map(|consume| {
+        consume.stale.iter().find(|stale| stale.subscription == consume.subscription).map(|stale| &stale.progress)
+    });
+    // With the same progress, the start differs only in its spelling or by trimtab's own expiry.
+    let is_same_move = new.to == old.to && new.messages <= old.messages;
+    // A deletion also releases what was the last ledger, whether or not a load has closed that since.
+    let next = topic.ledgers.present().and_then(|list| list.iter().find(|info| info.id > old.to.ledger));
+    let is_same_deletion =
+        planned.verdict == Verdict::DeleteSubscription && next.is_some_and(|next| next.id == new.to.ledger);
+    let highest = match planned.ledgers.last() {
+        Some(highest) if *highest != old.to.ledger => Some(highest),
+        None if old.stale.len() == 1 => None,
+        // Of several joint moves, the first one that has not run lists the ledgers.
+        _ => Some(&new.to.ledger),
+    };
+    was == is && (is_same_move || is_same_deletion) && current.ledgers.last() <= highest
+}
+
 /// Describes how the revalidated decision differs from the planned one. `None` if both describe the same action.
-fn describe_change(planned: &Decision, current: &Decision) -> Option<String> {
+fn describe_change(planned: &Decision, current: &Decision, seen: &Candidate) -> Option<String> {
     if current.verdict != planned.verdict {
         let why = current.reasons.first().map_or("", |reason| reason.says.as_str());
         return Some(format!("the verdict changed from {} to {}: {why}", planned.verdict, current.verdict));
     }
     if current.seen.created_zxid != planned.seen.created_zxid {
         return Some(format!("{} was recreated, or the plan is for another cluster; make a new plan", current.subject));
+    }
+    if seen.topic().is_some_and(|topic| is_rest_of_move(planned, current, topic)) {
+        return None;
     }
     // Both are prefixes of the topic's list, so their ends and their size identify them.
     if current.ledgers != planned.ledgers

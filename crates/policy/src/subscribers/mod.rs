@@ -15,8 +15,8 @@ mod ttl;
 mod verdicts;
 
 use trimtab_events::{
-    Consume, Decision, Holder, ImpliedReader, Log, Reason, Seen, Subscriber, SubscriberCandidate, Verdict, decision_id,
-    subscriber_subject,
+    Consume, Decision, Holder, ImpliedReader, Log, Position, Reason, Seen, Subscriber, SubscriberCandidate, Verdict,
+    decision_id, subscriber_subject,
 };
 
 pub use check::check_subscriber;
@@ -27,9 +27,20 @@ use crate::rules::exclude::{Ruled, UNKNOWN, reason};
 
 /// Decides every subscriber of a log, in order, and then the log itself if a rule sets a `ttl` for it. Deterministic.
 pub fn decide_subscribers(log: &SubscriberCandidate, policy: &Policy, context: &Context<'_>) -> Vec<Decision> {
+    decide_subscribers_up_to(log, None, policy, context)
+}
+
+/// [`decide_subscribers`], but moves no Pulsar subscription past `bound`, the end of a ledger. A planned move thus stays
+/// the same when a load or a rollover has closed another ledger.
+pub fn decide_subscribers_up_to(
+    log: &SubscriberCandidate,
+    bound: Option<Position>,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Vec<Decision> {
     let settings = stale::Settings::of(log, policy, context);
     let results = match &log.log {
-        Log::Pulsar(topic) => pulsar::evaluate(log, topic, &settings, policy, context),
+        Log::Pulsar(topic) => pulsar::evaluate(log, topic, bound, &settings, policy, context),
         Log::Hedwig(topic) => hedwig::evaluate(log, topic, &settings, context),
         Log::JetStream(stream) => jetstream::evaluate(log, stream, &settings, context),
     };

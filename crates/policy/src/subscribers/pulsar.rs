@@ -23,6 +23,7 @@ use crate::unevaluated::CONSUMERS_UNKNOWN;
 pub(super) fn evaluate(
     log: &SubscriberCandidate,
     topic: &LedgerCandidate,
+    bound: Option<Position>,
     settings: &stale::Settings<'_>,
     policy: &Policy,
     context: &Context<'_>,
@@ -57,6 +58,10 @@ pub(super) fn evaluate(
             if let Some(rule) = rule.filter(|rule| rule.retains()) {
                 let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
                 (to, messages) = backlog_of(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
+            }
+            if let Some(bound) = bound.filter(|bound| *bound < to) {
+                let first_kept = list.iter().take_while(|info| info.id <= bound.ledger).count().min(list.len() - 1);
+                (to, messages) = backlog_of(&list[..=first_kept], position)?;
             }
             let consume = Consume {
                 log: log.subject.clone(),

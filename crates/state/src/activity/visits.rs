@@ -12,7 +12,7 @@ use super::{Activity, MARKS, OWN, history, state_subject};
 /// What an action did with a subscription of its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Nothing.
+    /// Nothing, or it only expired messages.
     Bystander,
     /// It may have attached to the subscription, but did not move it.
     Attempted,

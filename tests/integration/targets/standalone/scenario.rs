@@ -12,6 +12,7 @@ use trimtab_tests::{eventually, subtests};
 use super::fixture::{Fixture, LEDGERS, ledgers, planned};
 use super::tokens;
 use crate::stock::fixture::{Cli, Plan, is_skipped, subject};
+use crate::stock::stale;
 
 const DUE: [&str; 5] =
     ["trim/a+b c", "trim/due", "trim/no-subscription", "trim/parts-partition-0", "trim/parts-partition-1"];
@@ -47,12 +48,15 @@ fn the_standalone_changes_exactly_as_planned() {
         loaded_topic_is_skipped(&fixture),
         quick_start_frees_a_topic(&fixture),
     ]);
+    let web = fixture.rig.web();
+    run_in_order(subtests![stale::trims_and_moves_keep_each_other_and_the_idle_time(&web, &["--from", &web])]);
 }
 
 /// The restart also turns authentication off, as the quick start assumes.
 fn plans_change_nothing_before_and_after_a_restart(fixture: &mut Fixture) {
     let (superuser, before) = (fixture.cli_as(SUPERUSER), fixture.stored());
-    let _ = superuser.run(&["doctor"]).exits(0);
+    let doctor = superuser.run(&["doctor"]).exits(0);
+    assert!(doctor.out.contains("pulsar://") && !doctor.out.contains("pulsar.service"), "{doctor:?}");
     plan_without_loading(fixture, &superuser);
     assert_eq!(fixture.stored(), before);
 

@@ -15,6 +15,7 @@ pub struct Cli {
 }
 
 /// A saved plan.
+#[derive(Debug)]
 pub struct Plan {
     pub code: i32,
     pub document: Value,

@@ -4,4 +4,5 @@ mod comparison;
 mod extended;
 pub(crate) mod fixture;
 mod scenario;
+pub(crate) mod stale;
 mod twins;

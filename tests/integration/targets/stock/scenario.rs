@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use trimtab_events::{Decision, Status, Verdict};
 use trimtab_tests::eventually;
-use trimtab_tests::pulsar::{PulsarRig, Version};
+use trimtab_tests::pulsar::{CLUSTER, PulsarRig, Version};
 use trimtab_tests::stock::{Listing, StockCluster};
 
 use super::comparison::{check_difference, freed_bytes};
@@ -45,6 +45,9 @@ fn check_plans(after_apply: fn(&mut StockCluster)) {
     let (before, from) = (cluster.list().unwrap(), format!("zk://{}", cluster.rig.zk()));
     let mut scenario = Scenario { cluster, before, from, executed: BTreeMap::new(), failures: Failures::default() };
 
+    if scenario.cluster.version >= Version::V4_0 {
+        scenario.brokers_share_a_fingerprint_that_wakes_nothing();
+    }
     scenario.unknown_topic_policies_are_reported();
     scenario.expiry_needs_no_ask_brokers();
     let unrestricted = scenario.ask_brokers_finds_every_due_topic();
@@ -60,6 +63,8 @@ fn check_plans(after_apply: fn(&mut StockCluster)) {
     scenario.compare_with_executed_actions(&preloaded);
 
     scenario.direct_trims_free_the_planned_bytes(&unrestricted);
+    let source = ["--from", &scenario.from, "--ask-brokers"];
+    super::stale::trims_and_moves_keep_each_other_and_the_idle_time(&scenario.cluster.rig.web(), &source);
     scenario.failures.assert_none();
 }
 
@@ -91,6 +96,20 @@ impl Scenario {
     fn compare_with_executed_actions(&mut self, preloaded: &[String]) {
         let after = self.cluster.list().unwrap();
         check_difference(&mut self.failures, (&self.before, &after), &self.executed, preloaded);
+    }
+
+    fn brokers_share_a_fingerprint_that_wakes_nothing(&mut self) {
+        let rig = &self.cluster.rig;
+        let [first, second] = [rig.web(), rig.web2()].map(|url| {
+            let cli = Cli::new(&["--from", &url]).with_file("--config", "[limits]\nbroker_rate = 1000.0\n");
+            cli.plan(&["--tenant", "absent"]).document["fingerprint"][1].to_string()
+        });
+        check!(self.failures, first == second && first.contains("shop/"), "fingerprints {first} and {second}");
+        for url in [rig.web(), rig.web2()] {
+            let path = format!("brokers/{CLUSTER}/{}/ownedNamespaces", url.trim_start_matches("http://"));
+            let owned = rig.admin("GET", &path, Value::Null).unwrap().body;
+            check!(self.failures, !owned.contains("shop/"), "the fingerprint woke a namespace: {owned}");
+        }
     }
 
     fn unknown_topic_policies_are_reported(&mut self) {

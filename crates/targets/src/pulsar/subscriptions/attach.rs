@@ -108,8 +108,10 @@ impl Subscriptions {
         let brokers = self.source.brokers(Some(topic)).await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;
-        // The next request loads the topic.
-        self.binary.check_reachable(subscriber.describe("connecting to a broker for")).await?;
+        if !subscriber.loaded {
+            // The next request loads the topic.
+            self.binary.check_reachable(subscriber.describe("connecting to a broker for")).await?;
+        }
         steps.before(Step::Ask).await?;
         let open_transactions = self.check_no_consumers(subscriber, visit).await?;
         steps.before(Step::Attach).await?;

@@ -11,7 +11,7 @@ use trimtab_audit::Audit;
 use trimtab_audit::notify::Notifier;
 use trimtab_bus::{Bus, Role};
 use trimtab_decider::Decider;
-use trimtab_executor::internal::{cancelled_by, namespaces_of};
+use trimtab_executor::internal::{cancelled_by, namespaces_of, with_fingerprint};
 use trimtab_executor::{Executor, ExecutorParts};
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::FollowMetrics;
@@ -155,6 +155,7 @@ impl Process {
             instance: self.instance.clone(),
         };
         let executor = Executor::for_cluster(parts, runtime::unique_identity(&self.config, &self.fingerprint))?;
+        let executor = with_fingerprint(executor, &self.fingerprint);
         self.release_at_shutdown(namespaces_of(&executor));
         let closed = executor.close_open_intents(out).await?;
         if closed > 0 {

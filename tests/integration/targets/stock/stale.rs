@@ -1,0 +1,131 @@
+//! Topics that have a trim and two stale subscriptions each, on a running cluster with the tenant `shop`.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value::{self, Null};
+use serde_json::json;
+use trimtab_tests::{eventually, http};
+
+use super::fixture::{Cli, Plan};
+
+const TOPICS: [&str; 5] = ["moved", "expired", "deleted", "parts-partition-0", "parts-partition-1"];
+
+const RULES: &str = r#"
+[limits]
+broker_rate = 1000.0
+
+[[rules]]
+match = ["shop/joint/parts*"]
+subscription = ["a"]
+stale_after = "1s"
+trust = "field"
+grace = "1s"
+
+[[rules]]
+match = ["shop/joint/parts*"]
+subscription = ["b"]
+stale_after = "1s"
+sightings = 2
+grace = "1s"
+
+[[rules]]
+match = ["shop/joint/moved"]
+subscription = ["*"]
+stale_after = "1s"
+sightings = 2
+grace = "0s"
+
+[[rules]]
+match = ["shop/joint/deleted"]
+subscription = ["*"]
+stale_after = "1s"
+sightings = 2
+grace = "0s"
+action = "delete"
+
+[[rules]]
+match = ["shop/joint/expired"]
+ttl = "1s"
+override = true
+stale_after = "1s"
+sightings = 2
+grace = "0s"
+"#;
+
+struct Broker<'a>(&'a str);
+
+impl Broker<'_> {
+    fn call(&self, method: &str, path: &str, body: Value) -> String {
+        let body = (!body.is_null()).then(|| body.to_string());
+        http::request(method, &format!("{}/{path}", self.0), None, body.as_deref()).unwrap().ok().expect(path).body
+    }
+
+    fn topic(&self, method: &str, path: &str) -> String {
+        self.call(method, &format!("admin/v2/persistent/shop/joint/{path}"), Null)
+    }
+
+    fn set_retention(&self, limit: i64) {
+        let retention = json!({ "retentionTimeInMinutes": limit, "retentionSizeInMB": limit });
+        self.call("POST", "admin/v2/namespaces/shop/joint/retention", retention);
+    }
+
+    /// Each topic gets 3 ledgers of one message. Its subscriptions are at the end of the first.
+    fn seed(&self) {
+        self.call("PUT", "admin/v2/namespaces/shop/joint", Null);
+        self.set_retention(-1);
+        self.call("PUT", "admin/v2/persistent/shop/joint/parts/partitions", json!(2));
+        for topic in TOPICS {
+            let subscriptions = ["a", "b"];
+            for name in subscriptions {
+                self.topic("PUT", &format!("{topic}/subscription/{name}"));
+            }
+            for round in 1..=3 {
+                let path = format!("topics/persistent/shop/joint/{}", topic.replace("-partition-", "/partitions/"));
+                self.call("POST", &path, json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] }));
+                for name in subscriptions.iter().filter(|_| round == 3) {
+                    self.topic("POST", &format!("{topic}/subscription/{name}/skip/1"));
+                }
+                self.topic("PUT", &format!("{topic}/unload"));
+            }
+        }
+        self.set_retention(0);
+    }
+}
+
+fn count(plan: &Plan, verdict: &str) -> usize {
+    plan.items("joint/").iter().filter(|item| item["verdict"] == verdict).count()
+}
+
+/// Since when each subscription of a topic that has an action has been idle.
+fn idle_since(plan: &Plan, topic: &str) -> BTreeMap<String, Value> {
+    let stale = plan.items(topic).into_iter().filter_map(|item| item["decision"]["consume"]["stale"].as_array());
+    stale.flatten().map(|one| (one["subscription"].to_string(), one["history"]["since_ms"].clone())).collect()
+}
+
+/// `source` has the options that select the cluster, and `web` is a broker's address.
+pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&str]) {
+    let (broker, cli) = (Broker(web), Cli::new(source).with_file("--config", RULES));
+    broker.seed();
+    let scan = |topics: &str| cli.plan(&["--remember", "--namespace", "shop/joint", "--include", topics]);
+    let scan_until = |topics: &str, verdicts: &[(&str, usize)]| {
+        let is_due = |plan: &Plan| verdicts.iter().all(|(verdict, number)| count(plan, verdict) == *number);
+        eventually!(format!("{verdicts:?}"), scan(topics), |plan| is_due(plan))
+    };
+    scan("shop/joint/*");
+    let marks = scan_until("shop/joint/parts*", &[("trim", 2), ("mark", 4)]);
+    let _ = cli.try_apply(&marks).1.exits(0);
+
+    let moves =
+        scan_until("shop/joint/*", &[("trim", 2), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 2)]);
+    assert_eq!(idle_since(&moves, "parts"), idle_since(&marks, "parts"));
+    let _ = cli.try_apply(&moves).1.exits(0);
+
+    // These loads close only empty ledgers.
+    for _ in 0..2 {
+        let stats: Value = serde_json::from_str(&broker.topic("GET", "moved/stats?getPreciseBacklog=true")).unwrap();
+        assert_eq!(["a", "b"].map(|name| &stats["subscriptions"][name]["msgBacklog"]), [1, 1], "moved beyond the plan");
+        broker.topic("PUT", "moved/unload");
+    }
+    let rest = scan("shop/joint/moved");
+    assert_eq!(idle_since(&rest, "moved"), idle_since(&moves, "moved"), "{}", rest.document);
+}
