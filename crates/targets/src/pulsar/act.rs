@@ -237,8 +237,8 @@ fn to_effect(outcome: Outcome<ActionResult>) -> Effect {
                 Skip::Protected(_) => "protected",
                 _ => "changed",
             };
-            // A cursor that was written or moved shows activity.
-            let alive = matches!(skip, Skip::Written(..) | Skip::Moved(_) | Skip::Already(_));
+            // Any unload writes a cursor, so only a move shows activity.
+            let alive = matches!(skip, Skip::Moved(_) | Skip::Already(_));
             skipped(rule, skip.to_string(), alive)
         }
     }

@@ -252,6 +252,14 @@ impl Inventory for BrokerInventory {
         self.read_identity().boxed()
     }
 
+    fn fingerprint(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        self.read_fingerprint().boxed()
+    }
+
+    fn has_fingerprint<'a>(&'a self, fingerprint: &'a [String]) -> BoxFuture<'a, Result<bool>> {
+        self.matches_fingerprint(fingerprint).boxed()
+    }
+
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
         self.list_shards(scope).boxed()
     }
