@@ -136,6 +136,7 @@ struct PendingReads {
     synced_data: Reads<(Vec<u8>, zk::Stat)>,
     children: Reads<(Vec<String>, zk::Stat)>,
     stat: Reads<Option<zk::Stat>>,
+    gathering: Batcher<(), (), ()>,
 }
 
 /// A ZooKeeper client with a pool of sessions.
@@ -219,6 +220,26 @@ impl Zk {
     /// The rate limiter that all requests pass through.
     pub fn pace(&self) -> &Arc<RateLimiter> {
         &self.pace
+    }
+
+    /// Lets concurrent callers catch up, so that they share the reads that follow. Waits only while their requests use up
+    /// the rate limit, which therefore costs no throughput.
+    pub(crate) async fn gather(&self) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
+        const MAX_POLLS: usize = 25;
+        let pace = self.pace.clone();
+        let wait = async move {
+            let mut is_busy = pace.has_waiters();
+            for _ in 0..MAX_POLLS {
+                let before = pace.started();
+                if !is_busy {
+                    break;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+                is_busy = pace.started() > before;
+            }
+        };
+        self.reads.gathering.share((), wait, async {}).await;
     }
 
     /// The connection string.

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
 use super::binary::Binary;
 use super::broker_inventory::BrokerInventory;
 use super::broker_settings::BrokerSettings;
-use super::cache::TtlCache;
+use super::cache::{self, TtlCache};
 use super::inventory::{Brokers, PulsarInventory};
 use super::metadata::Hole;
 use super::names::TopicName;
@@ -55,8 +57,8 @@ pub struct PulsarAct {
     pub(super) prepared: TtlCache<Prepared>,
     /// By broker address.
     pub(super) settings: TtlCache<Result<Arc<BrokerSettings>>>,
-    /// Set for a moment after the brokers and the migration flag were read.
-    registered: TtlCache<Brokers>,
+    /// When the brokers and the migration flag were last read.
+    registered_at: Mutex<Option<Instant>>,
     options: ActOptions,
 }
 
@@ -91,7 +93,7 @@ impl PulsarAct {
             subscriptions,
             prepared: TtlCache::new(),
             settings: TtlCache::new(),
-            registered: TtlCache::new(),
+            registered_at: Mutex::default(),
             options,
         }
     }
@@ -99,7 +101,9 @@ impl PulsarAct {
     /// Parses the decision's topic name, and refreshes the brokers unless a confirmation has just done so.
     async fn resolve_topic(&self, decision: &Decision) -> Result<TopicName> {
         let name = topic_of_subject(&decision.subject)?;
-        self.registered.get("", self.read_registered()).await?;
+        if self.registered_at.lock().await.is_none_or(|at| at.elapsed() > cache::VALID_FOR) {
+            self.allow_registered().await?;
+        }
         Ok(name)
     }
 
@@ -143,7 +147,9 @@ impl PulsarAct {
 
     /// Lets both clients reach the brokers that are registered now. Fails during a metadata migration.
     pub(super) async fn allow_registered(&self) -> Result<Brokers> {
-        self.registered.get_within("", Duration::ZERO, self.read_registered()).await
+        let brokers = self.read_registered().await;
+        *self.registered_at.lock().await = brokers.is_ok().then(Instant::now);
+        brokers
     }
 
     async fn read_registered(&self) -> Result<Brokers> {

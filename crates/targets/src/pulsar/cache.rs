@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use trimtab_target_api::Result;
 
-const VALID_FOR: Duration = Duration::from_secs(5);
+pub(super) const VALID_FOR: Duration = Duration::from_secs(5);
 
 type Entry<T> = Arc<OnceCell<Computed<T>>>;
 

@@ -98,6 +98,9 @@ impl PulsarAct {
         if decision.verdict == Verdict::Mark && read.topic_level_unknown.is_none() && !has_dedup_cursor {
             return Ok(Confirmation::default());
         }
+        if let Source::Store(store) = &self.source {
+            store.zk().gather().await;
+        }
         let registered = self.allow_registered().await?.web;
         let mut check = Check {
             act: self,
