@@ -21,7 +21,7 @@ fn main() -> Result<()> {
             show_pulsar(&cluster.rig)
         }
         "stock" => show_pulsar(&StockCluster::start(PulsarRig::builder().two_brokers())?.rig),
-        "twins" => show_pulsar(&Clusters::start(Version::selected()?, &twins::table())?.east.rig),
+        "twins" => show_pulsar(&Clusters::start(Version::selected_or(Version::V4_2)?, &twins::table())?.east.rig),
         "hedwig" => {
             let rig = HedwigRig::builder().start()?;
             println!("ZK={}\nHUB1={}\nHUB2={}", rig.zk(), rig.hub(Part::Hub1), rig.hub(Part::Hub2));

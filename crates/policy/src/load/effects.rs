@@ -235,11 +235,12 @@ pub fn describe(effects: &LoadEffects) -> String {
             None => Some("discard an unknown number of unacknowledged entries".to_owned()),
         },
         effects.through_ledger.map(|id| {
-            format!(
-                "delete {} up to ledger {id} (at least {} bytes)",
-                count(effects.ledgers, "more ledger"),
-                effects.bytes
-            )
+            let size = if effects.bytes == 0 {
+                "size unknown".to_owned()
+            } else {
+                format!("at least {} bytes", effects.bytes)
+            };
+            format!("delete {} up to ledger {id} ({size})", count(effects.ledgers, "more ledger"))
         }),
         effects
             .deletes_bookie_copies

@@ -14,6 +14,7 @@ pub(super) mod inventory;
 mod known_hosts;
 pub(super) mod queries;
 pub(super) mod reason;
+mod start;
 pub(super) mod topics;
 
 use std::collections::HashMap;
@@ -373,48 +374,6 @@ impl Admin {
             body = redact(&String::from_utf8_lossy(&body), token).into_bytes();
         }
         Ok((Answer { url: url.clone(), status, headers, body }, to.filter(|_| status.is_redirection())))
-    }
-
-    /// Sends a request and follows its redirects.
-    async fn call(&self, method: Method, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
-        self.call_with(&Verb { method, body: String::new() }, path, what, checked).await
-    }
-
-    async fn call_with(&self, verb: &Verb, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
-        // If the home is down, its bundles have no owner, and any other broker would preload one.
-        let route = self.homes.route(path);
-        let (urls, routed) = match &route {
-            Some(route) => (route.brokers.clone(), route.path.as_str()),
-            None => (self.addresses().await?, path),
-        };
-        let why = "no broker is registered in the metadata; start one, or give its address with --admin";
-        let mut tried = Err(TargetError::new(Class::Invalid, what.to_owned(), why).into());
-        for url in urls {
-            tried = self.call_from(&url, verb, routed, what, checked).await;
-            if let Some(route) = &route {
-                self.homes.learn(route, tried.as_ref().ok());
-            }
-            // A request without a response may have been executed, which matters unless it only reads settings.
-            let is_repeatable = verb.method == Method::GET && path.starts_with("brokers");
-            if !tried.as_ref().is_err_and(|e| e.unsent || (is_repeatable && e.error.class() == Class::Transient)) {
-                break;
-            }
-        }
-        let tried = tried.map_err(|e| e.error);
-        let unanswered = tried.as_ref().err().filter(|e| e.class() == Class::Transient).cloned();
-        *self.unanswered.lock().unwrap_or_else(PoisonError::into_inner) = unanswered;
-        tried
-    }
-
-    /// The addresses at which a call can start. Those that did not answer come last.
-    async fn addresses(&self) -> Result<Vec<Url>> {
-        let urls = if self.urls.is_empty() { self.registered.lock().await.clone() } else { self.urls.clone() };
-        let mut ranked = Vec::new();
-        for url in urls {
-            ranked.push((self.broker(&url).await?.health.lock().await.failed, url));
-        }
-        ranked.sort_by_key(|(failed, _)| *failed);
-        Ok(ranked.into_iter().map(|(_, url)| url).collect())
     }
 
     async fn call_from(

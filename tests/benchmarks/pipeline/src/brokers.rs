@@ -31,8 +31,12 @@ fn time_cluster(binary: &Path, size: usize, topics: u64) -> Result<f64> {
     }
     let (directory, mut command) = (tempfile::tempdir()?, Command::new(binary));
     command.args(["run", "--apply", "--from", &brokers[0].url(), "--max-acts", &topics.to_string()]);
-    let seconds =
-        measure::run(command.arg("--state-dir").arg(directory.path()).stdout(Stdio::null()), &[0])?.wall.as_secs_f64();
+    let seconds = measure::run(
+        command.arg("--state-dir").arg(directory.path()).stdout(Stdio::null()).stderr(Stdio::null()),
+        &[0],
+    )?
+    .wall
+    .as_secs_f64();
 
     let state = brokers[0].state();
     let trimmed = state.topics.values().filter(|topic| topic.ledgers.len() == 2).count();

@@ -128,7 +128,7 @@ fn sample(side: Side, binary: &Path, names: &[String], archive: &Path) -> Result
             "--metadata-rate",
             "0",
         ]);
-        measure::run(command.arg("--state-dir").arg(state.path()).stdout(Stdio::null()), &[0])?;
+        measure::run(command.arg("--state-dir").arg(state.path()).stdout(Stdio::null()).stderr(Stdio::null()), &[0])?;
     }
     let seconds = started.elapsed().as_secs_f64();
 

@@ -19,6 +19,13 @@ use crate::{Effect, Permit};
 /// How long an action waits for the expiry, and then for the deletion, of a ledger that it may not be able to free.
 const UNCERTAIN_WAIT: Duration = Duration::from_secs(2);
 
+/// The last ledger, if its size is unknown and the action may free it.
+fn possibly_freed(decision: &Decision, seen: &Candidate) -> Option<i64> {
+    let topic = seen.topic().filter(|topic| matches!(topic.last, LastLedger::Unknown { .. }))?;
+    let last = topic.ledgers.present()?.last()?.id;
+    LoadEffects::of(&decision.reasons).through_ledger.filter(|id| *id == last)
+}
+
 impl PulsarAct {
     pub(super) async fn act_on_topic(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {
         let name = self.resolve_topic(decision).await?;
@@ -94,7 +101,12 @@ impl PulsarAct {
             ));
             return Ok(());
         }
-        Box::pin(self.trim_last_ledger(name, decision, seen, visit)).await
+        let Some(last) = possibly_freed(decision, seen) else { return Ok(()) };
+        Box::pin(self.trim_last_ledger(name, decision, last, visit)).await?;
+        if visit.list.as_ref().is_some_and(|(_, list)| list.iter().all(|info| info.id != last)) {
+            effect.notes.push(format!("the size of ledger {last} is unknown, and is not in the freed bytes"));
+        }
+        Ok(())
     }
 
     async fn expire(
@@ -125,15 +137,11 @@ impl PulsarAct {
         &self,
         name: &TopicName,
         decision: &Decision,
-        seen: &Candidate,
+        id: i64,
         visit: &mut Visit<'_>,
     ) -> Result<()> {
-        let Some(topic) = seen.topic().filter(|topic| matches!(topic.last, LastLedger::Unknown { .. })) else {
-            return Ok(());
-        };
-        let last_id = topic.ledgers.present().and_then(|list| list.last()).map(|info| info.id);
-        let first = visit.list.as_ref().and_then(|(_, list)| list.first()).filter(|info| Some(info.id) == last_id);
-        let Some(last) = first.filter(|_| LoadEffects::of(&decision.reasons).through_ledger == last_id).cloned() else {
+        let Some(last) = visit.list.as_ref().and_then(|(_, list)| list.first()).filter(|info| info.id == id).cloned()
+        else {
             return Ok(());
         };
         let (started, settle) = (Instant::now(), response_timeout(UNCERTAIN_WAIT).min(self.options.settle));

@@ -39,12 +39,15 @@ pub(super) struct Health {
     /// When the latest call failed, if it got no answer. Such an address is tried last.
     pub(super) failed: Option<Instant>,
     skipped_until: Option<Instant>,
+    /// When the latest finished call started.
+    pub(super) last_call: Option<Instant>,
 }
 
 impl Health {
     /// Doubles the pause after a sign of overload, and halves it after a prompt answer.
     pub(super) fn record(&mut self, symptom: Symptom<'_>, started: Instant) {
         let now = Instant::now();
+        self.last_call = Some(started);
         self.failed = matches!(symptom, Symptom::Silent | Symptom::Down).then_some(now);
         let has_timed_out = symptom == Symptom::Down && now - started >= super::CONNECT_TIMEOUT;
         self.skipped_until = has_timed_out.then_some(now + SKIP_FOR);

@@ -35,14 +35,22 @@ struct Owners {
     renewed: Instant,
     /// By the bundle's lower boundary.
     bundles: HashMap<u32, Url>,
-    /// When each broker last answered as an owner.
-    confirmed: HashMap<String, Instant>,
+    /// By `host:port`: a broker, and when it last answered as an owner.
+    confirmed: HashMap<String, (Url, Instant)>,
+}
+
+impl Owners {
+    fn current(&self) -> impl Iterator<Item = &Url> {
+        self.confirmed.values().filter(|(_, at)| at.elapsed() < OWNER_VALID_FOR).map(|(url, _)| url)
+    }
 }
 
 /// Where a request starts.
 pub(super) struct Route {
-    /// In the order in which they are tried.
+    /// The home is the last one.
     pub(super) brokers: Vec<Url>,
+    /// Whether each of them answers without a redirect.
+    pub(super) is_any_broker: bool,
     pub(super) path: String,
     namespace: String,
     bundle: Option<u32>,
@@ -85,7 +93,7 @@ impl Homes {
             Some(answer) if route.is_served_by_owner => {
                 owners.renewed = Instant::now();
                 owners.bundles.insert(bundle, answer.url.clone());
-                owners.confirmed.insert(answer.url.authority().to_owned(), owners.renewed);
+                owners.confirmed.insert(answer.url.authority().to_owned(), (answer.url.clone(), owners.renewed));
             }
             Some(_) => {}
             None => drop(owners.bundles.remove(&bundle)),
@@ -118,6 +126,17 @@ impl Homes {
         matches!(self.lock().get(namespace), Some((Home::UnreachableSoleReader, _)))
     }
 
+    /// The brokers that own bundles of the namespace whose policies are at `path`.
+    pub(super) fn owners_for_policies(&self, path: &str) -> Vec<Url> {
+        let all = self.owners();
+        path.strip_prefix("namespaces/")
+            .and_then(|name| all.get(name))
+            .into_iter()
+            .flat_map(Owners::current)
+            .cloned()
+            .collect()
+    }
+
     /// `None` if the request can start at any broker, or if the home is unknown.
     pub(super) fn route(&self, path: &str) -> Option<Route> {
         let topic = path.strip_prefix("persistent/").or_else(|| path.strip_prefix(LOAD_STATE))?;
@@ -135,12 +154,15 @@ impl Homes {
         let all = self.owners();
         let owners = all.get(namespace);
         let bundle = owners.and_then(|owners| owners.boundaries.iter().copied().rfind(|start| Some(*start) <= hash));
-        let owner = owners.and_then(|owners| {
-            let owner = owners.bundles.get(&bundle?).filter(|owner| owner.origin() != home.origin())?;
-            (owners.confirmed.get(owner.authority())?.elapsed() < OWNER_VALID_FOR).then(|| owner.clone())
-        });
+        let (owner, is_any_broker) =
+            (owners.and_then(|owners| owners.bundles.get(&bundle?)), resource == "internal-info");
+        let serves = |url: &&Url| {
+            url.origin() != home.origin()
+                && (is_any_broker || owner.is_some_and(|owner| owner.origin() == url.origin()))
+        };
         Some(Route {
-            brokers: owner.into_iter().chain([home]).collect(),
+            brokers: owners.into_iter().flat_map(Owners::current).filter(serves).chain([&home]).cloned().collect(),
+            is_any_broker,
             // The broker then takes a bundle without an owner itself, instead of redirecting to the leader.
             path: format!("{path}{}authoritative=true", if path.contains('?') { '&' } else { '?' }),
             namespace: namespace.to_owned(),

@@ -129,7 +129,10 @@ fn ledgers_match(was: &Topic, is: &Topic, action: &Decision, effects: &LoadEffec
             has.get(id) == had.get(id)
         }
     };
-    let freed: i64 = had.iter().filter(|(id, _)| !is.ledgers.contains_key(id)).map(|(_, bytes)| bytes).sum();
+    // The plan says that it does not know the size of this ledger.
+    let is_unsized = usize::from(had.keys().last().is_some_and(|last| action.dropped_by_load.contains(last)));
+    let freed: i64 =
+        had.iter().rev().skip(is_unsized).filter(|(id, _)| !is.ledgers.contains_key(id)).map(|(_, bytes)| bytes).sum();
     had.keys().chain(has.keys()).all(matches) && !is.is_open() && freed <= action.bytes + effects.bytes as i64
 }
 

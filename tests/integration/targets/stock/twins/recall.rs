@@ -101,10 +101,11 @@ impl Trial {
         check!(self.failures, plan["items"][0]["verdict"] == "report", "nothing is due, and all is left over: {plan}");
 
         let (east, tenant) = (&mut self.clusters.east, Twin::Control.tenant());
-        let answer = east.admin("POST", &format!("persistent/{tenant}/{name}/trim"), Null);
-        println!("the trim of a left-over topic answers {answer:?}");
-        eventually!("the broker deletes the topic", east.list_tenant(&tenant).unwrap().topics.remove(&name), |it| it
-            .is_none());
+        let allowed = serde_json::json!([east.rig.name(), "west"]);
+        east.admin("POST", &format!("namespaces/{namespace}/allowedClusters"), allowed).unwrap();
+        east.admin("DELETE", &format!("persistent/{tenant}/{name}"), Null).unwrap();
+        check!(self.failures, !east.list_tenant(&tenant).unwrap().topics.contains_key(&name), "{name} is not deleted");
+        self.reported.insert(format!("east: /admin/policies/{namespace} was created, changed or deleted"));
         self.consented.insert(namespace);
     }
 
