@@ -13,6 +13,7 @@ mod demo;
 mod disks;
 mod faults;
 mod metrics;
+mod mock_binary_port;
 mod nats_cli;
 mod protection_store;
 mod protections;

@@ -1,9 +1,12 @@
 //! What restarts the idle time of a subscription, and what does not.
 
 use serde_json::json;
+use trimtab_tests::mock_broker::ok;
+use wiremock::Request;
 
 use super::subscription::{Cluster, SUBSCRIPTION, day, position, scan};
-use crate::protections::cli::outcome;
+use crate::mock_binary_port::with_binary_port;
+use crate::protections::cli::{ANY_SHARE, Cli, Store, outcome};
 
 #[test]
 fn filtered_scans_count_and_keep_what_they_do_not_read() {
@@ -56,4 +59,29 @@ fn history_plan_and_mark_with_the_released_digest_carry_over() {
         set_entries(10);
         assert_eq!(scan(&cli, 2, &[])["verdict"], "consume");
     }
+}
+
+#[test]
+fn failed_move_keeps_the_idle_time_and_its_plan() {
+    let cluster = Cluster::start();
+    let rule = "[[rules]]\nmatch = [\"**\"]\nstale_after = \"1d\"\ntrust = \"field\"\ngrace = \"0s\"\n";
+    let config = format!("[pulsar]\nmetadata = {:?}\n{ANY_SHARE}{rule}", cluster.broker.url());
+    let (cli, topic) = (Cli::new(Store::Sqlite, &with_binary_port(&config)), cluster.topic.clone());
+    let load = move |_: &Request| {
+        let mut topic = topic.lock().unwrap();
+        topic["cursors"]["old"]["modificationDate"] = json!(day(0));
+        let closed = json!({ "ledgerId": 1003, "entries": 10, "size": 1000 });
+        topic["ledgers"].as_array_mut().unwrap().splice(3.., [closed, json!({ "ledgerId": 2000 })]);
+        ok(json!({ "publishers": [], "subscriptions": { "old": {} } }))
+    };
+    cluster.broker.intercept(|request: &Request| request.url.path().ends_with("/t0/stats"), u64::MAX, load);
+    scan(&cli, 0, &["--topic", "shop/orders/t0"]);
+    for _ in 0..2 {
+        let applied = cli.apply(&[]);
+        assert_eq!(outcome(&applied, SUBSCRIPTION), "failed", "{applied:?}");
+    }
+    assert_eq!(scan(&cli, 0, &[])["decision"]["consume"]["to"]["ledger"], 1003);
+    // The next write is not trimtab's.
+    cluster.set_cursor("modificationDate", json!(day(0)));
+    assert_eq!(scan(&cli, 0, &[])["verdict"], "keep");
 }

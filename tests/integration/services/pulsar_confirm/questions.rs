@@ -4,6 +4,7 @@ use serde_json::json;
 use trimtab_tests::formats::topic_node;
 
 use super::{BACKLOG, seed};
+use crate::mock_binary_port::with_binary_port;
 use crate::protections::cli::{outcome, verdict};
 use crate::protections::pulsar::ZooKeeper;
 
@@ -59,7 +60,7 @@ fn loaded_topic_is_asked_under_the_extensible_load_manager(zookeeper: &ZooKeeper
 fn delayed_messages_in_the_brokers_memory_stop_a_move(zookeeper: &ZooKeeper) {
     let (cluster, cli) = seed(zookeeper, "delayed");
     cluster.seed_namespace("shop/orders", json!({}));
-    cli.configure(&(cluster.config() + STALE));
+    cli.configure(&(with_binary_port(&cluster.config()) + STALE));
     cluster.answer("/backlog/stats", 200, json!({ "subscriptions": { "billing": { "msgDelayed": 3 } } }));
     let subscription = format!("{BACKLOG}?subscription=billing");
     assert_eq!(verdict(&cli.plan(&[]), &subscription).0, "consume");
