@@ -197,8 +197,9 @@ impl Coverage {
             warnings.push(format!("inclusion {:?} matched {nothing}; {advice}", pattern.text()));
         }
         for pattern in scope.exclude.iter().filter_map(unmatched) {
+            let place = if named.is_all() { "" } else { " in this scope" };
             if !pattern.names_ledgers() || report.survey.is_some() {
-                warnings.push(format!("exclusion {:?} matched {nothing}; check the spelling", pattern.text()));
+                warnings.push(format!("exclusion {:?} matched {nothing}{place}; check the spelling", pattern.text()));
             }
         }
         warnings

@@ -61,6 +61,7 @@ impl Overdue {
 
 /// Explains which cursor holds ledgers and what the operator can do about it.
 pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: &Holder, ledgers: usize) -> String {
+    let last_id = topic.ledgers.present().and_then(|list| list.last()).map(|last| last.id);
     let next_step = match cursor.kind {
         _ if cursor.lower_bound => "that is its last stored position, and its consumer may be further ahead",
         CursorKind::Dedup => {
@@ -73,6 +74,10 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
         }
         CursorKind::Subscription if cursor.has_delayed_messages() && !cursor.are_delayed_messages_unknown() => {
             "it has pending delayed messages"
+        }
+        CursorKind::Subscription if topic.class == TopicClass::User && last_id == Some(holder.position.ledger) => {
+            "its backlog is in the last ledger, which stale_after does not reach; if the subscription is abandoned, a \
+             TTL frees it"
         }
         CursorKind::Subscription if topic.class == TopicClass::User => {
             "if the subscription is abandoned, a rule with stale_after can move it"

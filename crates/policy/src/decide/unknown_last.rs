@@ -17,7 +17,7 @@ use crate::rules::gaps::ANY_SIZE;
 use crate::rules::retention::AfterLoad;
 use crate::unevaluated::NEEDS_METADATA;
 
-/// The reason code of an action that may free more than it lists.
+/// The reason code for what depends on the unknown ledger.
 const LAST_LEDGER: &str = "last-ledger";
 /// An action unloads its topic within this time after the trim.
 const VISIT_MS: u64 = 60_000;
@@ -51,14 +51,23 @@ pub(super) fn evaluate(
     let frees_more =
         |likely: &Verdict| likely.acts() && (!verdict.acts() || estimated.ledgers.len() > found.ledgers.len());
     let likely = likely.ok().filter(frees_more);
+    // It was closed no earlier than the list was written.
+    let (entries, closed_ms) = (acknowledged(topic, last).max(1), topic.seen.modified_ms);
     if !verdict.acts() && likely.is_none() {
+        if verdict == Verdict::Keep
+            && assuming(LastLedger::Closed { entries, bytes: 1, closed_ms }).0.is_ok_and(|other| other != verdict)
+        {
+            let says = format!(
+                "the size of the last ledger, {last}, is unknown; unless it is empty, it may be due or held by a cursor, \
+                 which --from zk://… shows"
+            );
+            found.reasons = vec![reason(LAST_LEDGER, says)];
+        }
         return Ok(verdict);
     }
     check_safe_to_load(topic, &[], policy, context)?;
     let rule = policy.topic_rule(context.target, topic, None);
     if let Some(rule) = rule.as_deref().filter(|rule| keeps_data(topic, Some(rule))) {
-        // It was closed no earlier than the list was written.
-        let (entries, closed_ms) = (acknowledged(topic, last).max(1), topic.seen.modified_ms);
         let (worst, most) = assuming(LastLedger::Closed { entries, bytes: ANY_SIZE, closed_ms });
         let known = AfterLoad::of(list, &LastLedger::Open);
         let rest = known.bytes() - known.bytes_of(&most.ledgers);
@@ -85,6 +94,12 @@ pub(super) fn evaluate(
                 }
             };
             (verdict, found.expire, found.reasons) = (likely, estimated.expire, estimated.reasons);
+            if let Some(first) =
+                found.reasons.first_mut().filter(|_| found.ledgers.is_empty() && found.copies.is_empty())
+            {
+                "no ledger is certainly due; the broker frees what is past its limits and held by no cursor"
+                    .clone_into(&mut first.says);
+            }
             found.reasons.push(reason(LAST_LEDGER, says));
         }
         None => {}

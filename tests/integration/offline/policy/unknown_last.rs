@@ -50,7 +50,8 @@ fn certain_ledgers_are_planned_and_the_last_one_is_announced() {
 fn empty_ledger_of_an_earlier_action_causes_no_further_one() {
     let mut topic = unreported(3, (3, -1), (0, 0, 60));
     topic.seen.version = 5;
-    assert_eq!(decide_with_defaults(&topic).verdict, Verdict::Keep);
+    let kept = decide_with_defaults(&topic);
+    assert_eq!((kept.verdict, &*kept.reasons[0].rule), (Verdict::Keep, "last-ledger"));
     // The topic stayed loaded, so clients can have written the ledger.
     topic.seen.modified_ms -= DAY;
     assert_eq!(decide_with_defaults(&topic).verdict, Verdict::ExpireThenTrim);

@@ -84,6 +84,28 @@ fn loaded_topic_names_the_abandoned_subscription() {
 }
 
 #[test]
+fn next_step_suits_the_cursor() {
+    let says = |topic| evaluate(topic).0.reasons.last().unwrap().says.clone();
+    let mut topic = unloaded(&[("pulsar.repl.west", CursorKind::Replicator, 1, -1)]);
+    assert!(says(topic.clone()).contains("to be loaded"));
+    topic.loaded = Loaded::Yes;
+    assert!(!says(topic).contains("to be loaded"));
+
+    let mut topic = unloaded(&[("s", CursorKind::Subscription, 1, -1)]);
+    assert!(says(topic.clone()).contains("stale_after"));
+    let Evidence::Present(cursors) = &mut topic.cursors else { panic!("no cursors") };
+    cursors[0].detail = Some(trimtab_events::CursorDetail {
+        seen: topic.seen,
+        progress: String::new(),
+        replicated: true,
+        idle_since_ms: 0,
+        told: None,
+    });
+    let advice = says(topic);
+    assert!(advice.contains("another cluster") && !advice.contains("stale_after"), "{advice}");
+}
+
+#[test]
 fn deduplication_cursor_is_diagnosed() {
     let (decision, _) = evaluate(unloaded(&[("pulsar.dedup", CursorKind::Dedup, 1, -1)]));
     assert_eq!(decision.verdict, Verdict::Blocked);

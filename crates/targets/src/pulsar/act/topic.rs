@@ -105,6 +105,8 @@ impl PulsarAct {
         Box::pin(self.trim_last_ledger(name, decision, last, visit)).await?;
         if visit.list.as_ref().is_some_and(|(_, list)| list.iter().all(|info| info.id != last)) {
             effect.notes.push(format!("the size of ledger {last} is unknown, and is not in the freed bytes"));
+        } else if planned.is_empty() {
+            effect.notes.push(format!("the broker kept ledger {last}; the next plan has its size and the cause"));
         }
         Ok(())
     }

@@ -41,9 +41,16 @@ impl Findings {
         let has_findings = !self.groups.is_empty() || self.backlogs.subscribers.count + self.backlogs.streams.count > 0;
         let over_limit = self.exceeded_limit(config).is_some();
         println!("{}", table::headline(&self.planned.report, has_findings, over_limit, config.system));
+        let unknown = self.notes.accounting.as_ref().map_or(0, |all| all.possibly_freed_ledgers);
+        if unknown > 0 {
+            println!(
+                "{} may also be freed, size unknown. No figure or byte limit includes that.",
+                count(unknown, "last ledger")
+            );
+        }
         table::print_planned_storage(self.notes.storage.as_ref());
-        if let Some(more) = self.notes.side_effects {
-            let (ledgers, size) = (count(more.ledgers, "more ledger"), table::size(more.bytes));
+        if let Some(more) = self.notes.side_effects.filter(|more| more.ledgers > unknown) {
+            let (ledgers, size) = (count(more.ledgers - unknown, "more ledger"), table::size(more.bytes));
             println!("Brokers may delete {ledgers} ({size}) by their own policies. That counts towards the limits.");
         }
     }

@@ -54,7 +54,4 @@ fn print_parts(all: &Accounting, system: System) {
     if all.unmeasured_ledgers > 0 {
         println!("  Last ledgers that are open or were not read, and so are not included: {}", all.unmeasured_ledgers);
     }
-    if all.possibly_freed_ledgers > 0 {
-        println!("  Of those, the actions may also free (size unknown): {}", all.possibly_freed_ledgers);
-    }
 }
