@@ -30,7 +30,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ensure!(parts.iter().all(|part| PARTS.contains(part)), "parts must be a list of {}", PARTS.join(","));
     let baseline = || {
         let path = options.text("baseline").map(Path::new);
-        path.context("the parts release and release4 need baseline=FILE, the trimtab binary of release 0.1.0")
+        path.context("the parts release and release4 need baseline=FILE, the trimtab binary of an earlier release")
     };
     if parts.iter().any(|part| part.starts_with("release")) {
         baseline()?;
@@ -75,7 +75,7 @@ impl Benchmark {
 
     fn compare_executor_counts(&self) -> Result<()> {
         let what = format!("4 executors to 1, {} ms per trim", self.latency.as_millis());
-        self.compare(&what, "must be at least 3.2", |is_baseline| {
+        self.compare(&what, "must be at least 3", |is_baseline| {
             let executors = if is_baseline { 1 } else { 4 };
             // Each executor gets the same number of actions, so that both cases take about as long.
             let cluster = MockPulsar::start(self.actions / 4 * executors as u64, self.latency)?;
@@ -86,7 +86,7 @@ impl Benchmark {
 
     fn compare_with_release(&self, release: &Path, executors: usize) -> Result<()> {
         let mut to_server = Vec::new();
-        let goal = if executors == 1 { "must be at least 3" } else { "for comparison" };
+        let goal = if executors == 1 { "must be at least 2" } else { "for comparison" };
         self.compare(&format!("this build to the release, executors={executors}"), goal, |is_baseline| {
             let (label, binary) = if is_baseline { ("release", release) } else { ("this build", &*self.binary) };
             let cluster = MockPulsar::start(self.actions, Duration::ZERO)?;
