@@ -40,8 +40,8 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
         assert!(out.contains("4.9 KiB  not evaluated") && out.contains("--ask-brokers"), "{out}");
         assert!(!out.to_lowercase().contains("nothing to reclaim") && !out.contains("no action was needed"), "{out}");
         let mut expected = plan["accounting"].clone();
-        // Only a plan reads the last ledger of `__change_events`, which no decision needs.
-        if command != ["plan"] {
+        // Only a plan or dry run reads the last ledger of `__change_events`, which no decision needs.
+        if command.contains(&"--apply") {
             (expected["scanned_bytes"], expected["retained_bytes"], expected["unmeasured_ledgers"]) =
                 (json!(15_000), json!(1000), json!(2));
         }
