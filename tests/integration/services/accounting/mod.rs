@@ -27,7 +27,7 @@ fn reports_explain_every_byte() {
         summary::unknown_owner_matters_only_for_overdue_data,
         summary::assumed_topic_policies_are_named,
         summary::run_reports_refused_actions,
-        summary::topic_with_nothing_due_costs_one_read,
+        summary::only_a_dry_run_reads_a_last_ledger_that_is_not_due,
         subscribers::plan_shows_what_a_move_discards,
         subscribers::one_partition_speaks_for_the_subscription,
         storage::each_topic_has_its_own_write_quorum_and_copies,

@@ -86,7 +86,7 @@ pub(super) fn run_reports_refused_actions(cluster: &mut Cluster) {
     assert_eq!(cluster.ledgers("t/n/backlog"), 10..13);
 }
 
-pub(super) fn topic_with_nothing_due_costs_one_read(cluster: &mut Cluster) {
+pub(super) fn only_a_dry_run_reads_a_last_ledger_that_is_not_due(cluster: &mut Cluster) {
     for namespace in ["t/known", "t/unknown"] {
         cluster.namespace(namespace, 365, json!({}));
         let name = |index| format!("{namespace}/{}{index}", if index < 50 { "__system" } else { "user" });
@@ -95,9 +95,13 @@ pub(super) fn topic_with_nothing_due_costs_one_read(cluster: &mut Cluster) {
         cluster.put_all(topics().map(|topic| format!("{topic}/reader")), &cursor(10).0);
     }
     cluster.topic("t/unknown/__change_events", 30..31, CLOSED);
-    let report = cluster.cli(Store::Sqlite, "").succeed(&["run"]).json();
+    // Creates the last ledger that all topics list. A dry run reads it for its size.
+    cluster.topic("t/known/user50", 10..13, CLOSED);
+    let cli = cluster.cli(Store::Sqlite, "");
+    let report = cli.succeed(&["run"]).json();
     assert_eq!((&report["topics"], &report["unknown"]), (&json!(801), &json!(350)));
     let per_topic = report["operations"].as_f64().unwrap() / 801.0;
-    println!("{per_topic:.3} metadata operations per topic");
-    assert!((1.0..=1.05).contains(&per_topic));
+    assert!((1.0..=2.05).contains(&per_topic), "{per_topic:.3} metadata operations per topic");
+    assert_eq!(report["accounting"]["unmeasured_ledgers"], 0);
+    assert_eq!(cli.succeed(&["run", "--apply"]).json()["accounting"]["unmeasured_ledgers"], 801);
 }
