@@ -284,10 +284,7 @@ impl PulsarInventory {
         }
         if reads(&topic).last {
             let Some(list) = topic.ledgers.present().filter(|list| !list.is_empty()) else { return Ok(Some(topic)) };
-            topic.last = match self.last_ledger(list).await {
-                Err(e) if e.class() == Class::Refused => LastLedger::Unknown { why: e.to_string() },
-                last => last?,
-            };
+            topic.last = self.last_ledger(list).await?;
             topic.loaded = match &topic.last {
                 LastLedger::Open => self.read_loaded(scan, name, stat.modified_zxid).await?,
                 LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
