@@ -69,8 +69,8 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
              cursor is left over, which a scan sees unless it reads only ZooKeeper, without --ask-brokers"
         }
         CursorKind::Subscription if cursor.detail.as_ref().is_some_and(|detail| detail.replicated) => {
-            "it is replicated and may be in use in another cluster, so no rule moves it; if no cluster uses it, run \
-             `pulsar-admin topics unsubscribe`, but only while clients use the topic"
+            "the subscription is replicated and may be in use in another cluster, so no rule moves it; if no cluster \
+             uses it, run `pulsar-admin topics unsubscribe`, but only while clients use the topic"
         }
         CursorKind::Subscription if cursor.has_delayed_messages() && !cursor.are_delayed_messages_unknown() => {
             "it has pending delayed messages"

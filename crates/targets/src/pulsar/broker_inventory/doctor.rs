@@ -20,7 +20,7 @@ impl BrokerInventory {
                 .map(|(_, url)| url.to_owned())
                 .collect());
         }
-        let brokers: Vec<String> = self.admin.find("brokers", "listing the brokers").await?.unwrap_or_default();
+        let brokers = self.admin.list_brokers().await?;
         let hosts: BTreeSet<&str> = brokers.iter().filter_map(|id| Some(id.rsplit_once(':')?.0)).collect();
         let mut addresses = Vec::new();
         for (scheme, key) in [("pulsar", "brokerServicePort"), ("pulsar+ssl", "brokerServicePortTls")] {
