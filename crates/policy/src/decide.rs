@@ -336,7 +336,7 @@ fn evaluate_nothing_due(
         found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     }
-    if matches!(inputs.topic.last.gap(), Some(Gap::NotReported(_)))
+    if inputs.topic.last.gap().is_some_and(|gap| gap != Gap::NotRead)
         && could_be_due(inputs.topic, inputs.list, inputs.retention, inputs.now_ms)
     {
         require_known_ledgers(inputs)?;

@@ -212,7 +212,11 @@ impl PulsarInventory {
             Ok(path) => path,
             Err(why) => return Ok(LastLedger::Unknown { why }),
         };
-        Ok(match self.stores.get(&path).await? {
+        let node = match self.stores.get(&path).await {
+            Err(e) if e.class() == Class::Refused => return Ok(LastLedger::Unknown { why: e.to_string() }),
+            node => node?,
+        };
+        Ok(match node {
             Some((value, stat)) => {
                 self.last_ledgers.record(last.id, &value);
                 assemble::last_ledger(&value, stat)

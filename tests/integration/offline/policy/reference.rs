@@ -177,6 +177,12 @@ fn evaluate(topic: &LedgerCandidate, spec: Option<&RuleSpec>, now_ms: i64) -> Re
     let limit = policies.retention.value;
     let mut expected = Expected { verdict: Keep, ledgers: vec![], bytes: 0, dropped, copies: vec![] };
     if due.is_empty() && copies.is_empty() {
+        if matches!(topic.last, LastLedger::Unknown { .. })
+            && !all.rows.is_empty()
+            && last_matters(topic, list, limit, now_ms)
+        {
+            return Err(Skip);
+        }
         let [only] = all.rows.as_slice() else { return Err(Keep) };
         let old = limit.minutes >= 0 && older(only.closed_ms, i128::from(limit.minutes) * 60, now_ms);
         if !only.last || only.open || !old || topic.terminated {
@@ -262,6 +268,18 @@ fn check_preconditions(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerIn
     };
     let rising = list.iter().zip(list.iter().skip(1)).all(|(a, b)| a.id < b.id);
     if rising && list[0].id >= 0 { Ok((policies, list)) } else { Err(Verdict::Skip) }
+}
+
+/// Whether some size or close time of the last ledger could make data due.
+fn last_matters(topic: &LedgerCandidate, list: &[LedgerInfo], limit: Retention, now_ms: i64) -> bool {
+    let (last, earlier) = list.split_last().unwrap();
+    let is_old =
+        |ms: i64| limit.minutes > 0 && i128::from(now_ms) - i128::from(ms) > i128::from(limit.minutes) * 60_000;
+    let first = earlier.iter().find(|info| info.entries != Some(0));
+    limit.minutes == 0
+        || limit.mib == 0
+        || first.is_some_and(|first| limit.mib > 0 || (first.closed_ms > 0 && is_old(first.closed_ms)))
+        || is_old(if last.closed_ms > 0 { last.closed_ms } else { topic.seen.modified_ms })
 }
 
 /// Returns the cursors if all evidence that an action depends on is known.

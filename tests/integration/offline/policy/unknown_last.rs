@@ -58,6 +58,21 @@ fn empty_ledger_of_an_earlier_action_causes_no_further_one() {
 }
 
 #[test]
+fn unreadable_last_ledger_is_reported_only_if_it_may_be_due() {
+    for (first, limits, verdict) in [
+        (3, (0, 0, 0), Verdict::Skip),
+        (3, (60, -1, 0), Verdict::Skip),
+        (1, (-1, 5, 0), Verdict::Skip),
+        (1, (100_000, -1, 0), Verdict::Keep),
+    ] {
+        let (last, loaded) = (LastLedger::Unknown { why: "denied".into() }, Loaded::Unknown { why: "denied".into() });
+        let decision = decide_with_defaults(&LedgerCandidate { last, loaded, ..unreported(first, (3, 4), limits) });
+        assert_eq!(decision.verdict, verdict, "{decision:?}");
+        assert_eq!(decision.reasons[0].says.contains("denied"), verdict == Verdict::Skip, "{decision:?}");
+    }
+}
+
+#[test]
 fn rule_keeps_the_topic_only_if_it_needs_the_last_ledger() {
     let rule = Rule { retention_s: Some(86_400), ..Rule::default() };
     let verdict = |at| decide_with_rules(&unreported(1, at, (0, 0, 0)), vec![rule.clone()], NOW).verdict;

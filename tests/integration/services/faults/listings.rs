@@ -176,6 +176,22 @@ fn node_missing_from_listing_is_not_treated_as_deleted() {
     }
 }
 
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn denied_ledger_costs_only_its_topic() {
+    let fixture = Fixture::shared("faults", 4);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (baseline, _) = runtime.block_on(plan(&fixture.metadata_url())).unwrap();
+    let (ledgers, first) = (fixture.rig.path("/ledgers/0"), std::sync::OnceLock::new());
+    let deny = move |call: &Call| {
+        (call.path.starts_with(&ledgers) && *first.get_or_init(|| call.path.clone()) == call.path)
+            .then_some(ZkFault::Error(NO_AUTH))
+    };
+    let liar = ZkFaultProxy::start(fixture.rig.server(), deny).unwrap();
+    let (items, planned) = runtime.block_on(plan(&fixture.rig.url_through(liar.address()))).unwrap();
+    assert_eq!((planned.report.unknown, actionable(&items).len()), (1, actionable(&baseline).len() - 1), "{planned:?}");
+}
+
 /// Runs the whole pipeline against a server that hides a cursor from listings. No broker is called.
 #[test]
 #[ignore = "needs ZooKeeper"]

@@ -14,7 +14,7 @@ use crate::pulsar::loading::{StoredPolicies, add_stored};
 use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{self, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
-use trimtab_target_api::{Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// A namespace while it is scanned.
 pub(super) struct NamespaceScan {
@@ -278,12 +278,12 @@ impl PulsarInventory {
         let unlisted =
             scan.partitioned.present().is_some_and(|all| all.binary_search(&names::encode(name.base())).is_err());
         let mut known = scan.counts.lock().await.get(name.base()).cloned();
-        if known.is_none()
-            && !unlisted
-            && let Some((value, _)) = self.stores.get(&name.partitioned_path()).await?
-        {
-            let read = known.insert((policies::partitions(&value), policies::is_shadow(&value)));
-            scan.counts.lock().await.insert(name.base().to_owned(), read.clone());
+        if known.is_none() && !unlisted {
+            known = match self.stores.get(&name.partitioned_path()).await {
+                Err(e) if e.class() == Class::Refused => Some((Evidence::Unknown(e.to_string()), false)),
+                node => node?.map(|(value, _)| (policies::partitions(&value), policies::is_shadow(&value))),
+            };
+            scan.counts.lock().await.extend(known.clone().map(|read| (name.base().to_owned(), read)));
         }
         let (partitions, shadow) = known.unwrap_or((Evidence::Absent, false));
         *count = partitions;
