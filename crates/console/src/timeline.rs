@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 use trimtab_events::Reason;
+use trimtab_events::internal::show_freed;
 
 use super::terms::{Terms, count};
 use super::views::{Fact, Step};
@@ -179,10 +180,12 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             };
             all.push(step(ended_ms, "verified", says.to_owned(), shown, calls));
             if acted {
-                let bytes = |name: &str| terms.size(body[name].as_i64().unwrap_or(0));
-                let says = match terms.has_sizes() {
-                    true => format!("{} of the predicted {}", bytes("freed_bytes"), bytes("predicted_bytes")),
-                    false => bytes("freed_bytes"),
+                let predicted = terms.size(body["predicted_bytes"].as_i64().unwrap_or(0));
+                let freed =
+                    show_freed(body["freed_bytes"].as_i64().unwrap_or(0), &reasons(body), |bytes| terms.size(bytes));
+                let says = match freed.filter(|_| terms.has_sizes()) {
+                    Some(freed) => format!("{freed} of the predicted {predicted}"),
+                    None => "unknown size".to_owned(),
                 };
                 let lists = vec![fact("gone", ledgers(&body["freed"])), fact("predicted", ledgers(&body["predicted"]))];
                 all.push(step(ended_ms, "freed", says, lists, Vec::new()));

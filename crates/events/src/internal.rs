@@ -7,12 +7,23 @@ pub mod v1;
 
 use serde_json::Value;
 
-use crate::{Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState};
+use crate::{
+    Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, Reason, STORAGE, StorageTotals, SubscriberCandidate,
+    TopicState,
+};
 
 /// The reason code for a possible reference in a cursor ledger. A scan stores it as unknown references, so a worker
 /// that does not know the code also keeps the ledger. It is not a code of
 /// [`OrphanCandidate::report_only`](crate::OrphanCandidate::report_only): those ledgers are known to be unreferenced.
 pub const CURSOR_LEDGER: &str = "cursor-ledger";
+
+/// Shows the `freed_bytes` of an outcome, which leave out any ledger of unknown size. `None` if no size is known.
+pub fn show_freed(bytes: i64, reasons: &[Reason], show: impl Fn(i64) -> String) -> Option<String> {
+    match StorageTotals::from_reasons(reasons, STORAGE) {
+        Some(totals) if !totals.logical.complete => (bytes > 0).then(|| format!("at least {}", show(bytes))),
+        _ => Some(show(bytes)),
+    }
+}
 
 /// Parses a large document with the deserializers of the event bodies. A direct call of `serde_json` would compile them
 /// again, for each crate and each kind of input.

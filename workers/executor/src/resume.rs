@@ -5,6 +5,7 @@ use trimtab_events::internal::load::{LoadFacts, ReaderRisk};
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Loaded, Outcome, Status, Verdict};
 use trimtab_policy::internal::Circumstances;
 use trimtab_policy::internal::load::threats;
+use trimtab_policy::measure_storage;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::internal::wakes::Access;
 use trimtab_target_api::internal::last_check::LastCheck;
@@ -16,7 +17,7 @@ use crate::last_check::LoadCheck;
 use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::revalidate::with_protections;
-use crate::verify::{VERIFIED_LATER, known_freed_bytes, state_if_deleted, state_of, status_after_restart};
+use crate::verify::{VERIFIED_LATER, freed_ledgers, state_if_deleted, state_of, status_after_restart};
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
                            run `trimtab plan --ask-brokers` for the cause and the next step";
@@ -112,7 +113,12 @@ impl Executor {
                 Err(e) => reasons.push(reason("call", format!("cannot clean up after the interrupted action: {e}"))),
             }
         }
-        let freed_bytes = topic.as_ref().zip(after.as_ref()).map(|(topic, after)| known_freed_bytes(topic, after));
+        let (gone, _) = freed_ledgers(before.as_ref(), after.as_ref());
+        let storage = topic
+            .clone()
+            .map(|old| measure_storage(&decision, &Candidate::Ledger(Box::new(old)), seen.as_ref(), &gone, None));
+        // The totals before and after do not show this if the load has measured the last ledger.
+        let freed_bytes = storage.map(|freed| freed.logical.bytes.unwrap_or(0).cast_signed());
         if let Some(topic) = topic.filter(|_| decision.verdict != Verdict::Mark) {
             // The unload has stored the cursors. A retry would no longer learn of the clients, so an error is no failure.
             let mut is_current = false;
@@ -124,7 +130,7 @@ impl Executor {
             let current = seen.as_ref().and_then(Candidate::topic);
             reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
-        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage: None };
+        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage };
         self.finish_action(&decision, conclusion, decision.decided_ms, out).await
     }
 }

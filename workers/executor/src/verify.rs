@@ -1,8 +1,7 @@
 //! Compares a decision with the target's metadata before and after its action.
 
 use trimtab_events::{
-    Candidate, Decision, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Position, Reason, Status, TopicState,
-    Verdict, show_ledgers, split_subscriber,
+    Candidate, Decision, LedgerSet, Position, Reason, Status, TopicState, Verdict, show_ledgers, split_subscriber,
 };
 use trimtab_runtime::metrics::BEYOND_RULE;
 use trimtab_target_api::{Class, TargetError};
@@ -66,16 +65,6 @@ pub(crate) fn freed_ledgers(before: Option<&TopicState>, after: Option<&TopicSta
     let gone = before.ledgers.iter().copied().filter(|id| !remaining.contains(*id)).collect::<Vec<_>>();
     let bytes = if gone.is_empty() { 0 } else { (before.bytes - after.bytes).max(0) };
     (gone, bytes)
-}
-
-/// The known size of the ledgers that are gone. The totals do not show it if the load has measured the last ledger.
-pub(crate) fn known_freed_bytes(before: &LedgerCandidate, after: &TopicState) -> i64 {
-    let (list, remaining) = (before.ledgers.present().map_or(&[][..], Vec::as_slice), LedgerSet::new(&after.ledgers));
-    let size = |info: &LedgerInfo| match before.last {
-        LastLedger::Closed { bytes, .. } if list.last() == Some(info) && info.closed_ms <= 0 => bytes,
-        _ => info.bytes.unwrap_or(0),
-    };
-    list.iter().filter(|info| !remaining.contains(info.id)).map(|info| size(info).max(0)).fold(0, i64::saturating_add)
 }
 
 /// The reason for ledgers with data that are gone although the decision does not list them.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use trimtab_tests::mock_broker::MockBroker;
 use trimtab_tests::now_ms;
+use trimtab_tests::trimtab::run;
 
 use super::fixture::{DAY_MS, cursor, edit_topic, ledger_ids, node, start, stored_topics, subject, topic};
 use crate::protections::cli::{actions, items, outcome, verdict};
@@ -97,5 +98,18 @@ fn request_that_blocks_pulsar_4_is_not_sent_through_a_proxy() {
         broker.state().brokers = (0..brokers).map(|number| format!("b{number}.invalid:8080")).collect();
         assert_eq!(verdict(&cli.plan(&[]), &subject(0)), ("blocked", "cursor"));
         assert_eq!(broker.count_requests("/t0/backlog"), requests, "{brokers} brokers of {version}");
+    }
+}
+
+#[test]
+fn freed_size_without_the_last_ledger_is_a_lower_bound() {
+    let (broker, cli) = start(2);
+    edit_topic(&broker, 0, |topic| topic.ledgers[3].entries = 0);
+    broker.fail("/t0/backlog", 500, u64::MAX);
+    cli.plan(&[]);
+    for command in [["apply", &cli.path("plan.json")], ["audit", "list"]] {
+        let shown = run(&cli.state(), &[&command[..], &["--config", &cli.config_file()]].concat()).exits(0);
+        let line = |number| shown.out.lines().find(|line| line.contains(&subject(number))).unwrap();
+        assert_eq!([0, 1].map(|number| line(number).contains("at least")), [true, false], "{shown:?}");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::StreamExt;
 use tracing::Instrument;
+use trimtab_events::internal::show_freed;
 use trimtab_events::{Decision, Outcome, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
@@ -183,7 +184,11 @@ impl Totals {
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
-            ids => format!(" freed {}, {}", show_ledgers(ids), table::ledger_size(outcome.freed_bytes, self.system)),
+            ids => {
+                let size =
+                    show_freed(outcome.freed_bytes, &outcome.reasons, |bytes| table::ledger_size(bytes, self.system));
+                format!(" freed {}, {}", show_ledgers(ids), size.as_deref().unwrap_or("size unknown"))
+            }
         };
         println!(
             "{:<8} {}{freed}{}{}",

@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_bus::Role;
 use trimtab_events::internal::input::Input;
+use trimtab_events::internal::show_freed;
 use trimtab_events::names::Naming;
+use trimtab_events::{Reason, STORAGE};
 use trimtab_executor::compaction::is_compaction_record;
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
@@ -82,6 +84,8 @@ struct Action {
     freed: u64,
     /// `None` if it is unknown.
     bytes: Option<i64>,
+    /// The reason with the storage totals, if the outcome has it.
+    storage: Option<Reason>,
     trace_id: String,
     executor: String,
     is_compaction: bool,
@@ -132,7 +136,8 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
     for ((_, id), action) in &actions {
         let decision = id.split_once(' ').map_or(id.as_str(), |(decision, _)| decision).to_owned();
         let when = timestamp(action.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
-        let bytes = action.bytes.map_or_else(|| "unknown".to_owned(), show_bytes);
+        let bytes = action.bytes.and_then(|bytes| show_freed(bytes, action.storage.as_slice(), show_bytes));
+        let bytes = bytes.unwrap_or_else(|| "unknown".to_owned());
         let (freed, bytes) = match System::of_subject(&action.subject) {
             _ if action.is_compaction => ("-".to_owned(), bytes),
             Some(System::Hedwig) => (action.freed.to_string(), "unknown".to_owned()),
@@ -163,6 +168,8 @@ fn merge_record(action: &mut Action, record: &Record) {
         action.executor = text(&record.body["executor"]);
         action.freed = trimtab_events::Outcome::freed_count_of(&record.body);
         action.bytes = record.body["freed_bytes"].as_i64().or(Some(0));
+        let storage = record.body["reasons"].as_array().into_iter().flatten().find(|reason| reason["rule"] == STORAGE);
+        action.storage = storage.and_then(|reason| serde_json::from_value(reason.clone()).ok());
     } else if record.kind == RecordKind::Recovery {
         "recover".clone_into(&mut action.verdict);
         action.status = text(&record.body["state"]);
