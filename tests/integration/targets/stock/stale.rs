@@ -79,9 +79,13 @@ impl Broker<'_> {
             for name in subscriptions {
                 self.topic("PUT", &format!("{topic}/subscription/{name}"));
             }
+            // A broker that owns only the other partition neither redirects the message nor answers.
+            let owner = self.call("GET", &format!("lookup/v2/topic/persistent/shop/joint/{topic}"), Null);
+            let owner: Value = serde_json::from_str(&owner).unwrap();
+            let owner = Broker(owner["httpUrl"].as_str().unwrap());
             for round in 1..=3 {
                 let path = format!("topics/persistent/shop/joint/{}", topic.replace("-partition-", "/partitions/"));
-                self.call("POST", &path, json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] }));
+                owner.call("POST", &path, json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] }));
                 for name in subscriptions.iter().filter(|_| round == 3) {
                     self.topic("POST", &format!("{topic}/subscription/{name}/skip/1"));
                 }

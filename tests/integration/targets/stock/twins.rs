@@ -13,7 +13,7 @@ use serde_json::Value::Null;
 use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Decision, Status};
 use trimtab_tests::pulsar::{Part, Version};
-use trimtab_tests::stock::twins::{Case, Clusters, Twin, table};
+use trimtab_tests::stock::twins::{Case, Clusters, Policy, Twin, table};
 
 use self::difference::Stored;
 use self::operator::Operator;
@@ -74,7 +74,11 @@ struct Trial {
 }
 
 impl Trial {
-    fn run(version: Version, cases: Vec<Case>) -> Self {
+    fn run(version: Version, mut cases: Vec<Case>) -> Self {
+        // Earlier releases have no subscription expiration for a single topic.
+        for topic in cases.iter_mut().flat_map(|case| &mut case.topics).filter(|_| version < Version::V4_2) {
+            topic.local.retain(|policy| !matches!(policy, Policy::Expiration(_)));
+        }
         let started = Instant::now();
         let mut clusters = Clusters::start(version, &cases).unwrap();
         let before = Stored::read(&mut clusters);
