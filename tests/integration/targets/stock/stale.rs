@@ -74,25 +74,32 @@ impl Broker<'_> {
         self.call("PUT", "admin/v2/namespaces/shop/joint", Null);
         self.set_retention(-1);
         self.call("PUT", "admin/v2/persistent/shop/joint/parts/partitions", json!(2));
-        for topic in TOPICS {
-            let subscriptions = ["a", "b"];
-            for name in subscriptions {
-                self.topic("PUT", &format!("{topic}/subscription/{name}"));
+        let for_subscriptions = |method: &str, suffix: &str| {
+            for (topic, name) in TOPICS.iter().flat_map(|topic| [(topic, "a"), (topic, "b")]) {
+                self.topic(method, &format!("{topic}/subscription/{name}{suffix}"));
             }
-            // A broker that owns only the other partition neither redirects the message nor answers.
-            let owner = self.call("GET", &format!("lookup/v2/topic/persistent/shop/joint/{topic}"), Null);
-            let owner: Value = serde_json::from_str(&owner).unwrap();
-            let owner = Broker(owner["httpUrl"].as_str().unwrap());
-            for round in 1..=3 {
-                let path = format!("topics/persistent/shop/joint/{}", topic.replace("-partition-", "/partitions/"));
-                owner.call("POST", &path, json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] }));
-                for name in subscriptions.iter().filter(|_| round == 3) {
-                    self.topic("POST", &format!("{topic}/subscription/{name}/skip/1"));
-                }
+        };
+        for_subscriptions("PUT", "");
+        for round in 1..=3 {
+            TOPICS.iter().for_each(|topic| self.publish(topic));
+            if round == 3 {
+                for_subscriptions("POST", "/skip/1");
+            }
+            // Publishing to one partition can load another, so the unloads come last.
+            for topic in TOPICS {
                 self.topic("PUT", &format!("{topic}/unload"));
             }
         }
         self.set_retention(0);
+    }
+
+    /// Goes to the owner, because a broker that owns only another partition neither redirects nor answers.
+    fn publish(&self, topic: &str) {
+        let owner = self.call("GET", &format!("lookup/v2/topic/persistent/shop/joint/{topic}"), Null);
+        let owner: Value = serde_json::from_str(&owner).unwrap();
+        let path = format!("topics/persistent/shop/joint/{}", topic.replace("-partition-", "/partitions/"));
+        let body = json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] });
+        Broker(owner["httpUrl"].as_str().unwrap()).call("POST", &path, body);
     }
 }
 
