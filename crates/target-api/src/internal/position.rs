@@ -8,10 +8,9 @@ use trimtab_events::{LedgerCandidate, Position};
 /// Source: `ManagedLedgerImpl.maybeUpdateCursorBeforeTrimmingConsumedLedger` and `ManagedCursorImpl.recoveredCursor`.
 pub fn respell(topic: &LedgerCandidate, at: Position) -> Position {
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
-    let is_at_end = match list.iter().find(|info| info.id == at.ledger) {
-        Some(info) => info.entries.is_some_and(|entries| at.entry.checked_add(1) == Some(entries)),
-        None => at.entry == -1,
-    };
+    // Pulsar 4.0 keeps the old spelling after it has trimmed that ledger.
+    let own = list.iter().find(|info| info.id == at.ledger);
+    let is_at_end = own.is_none_or(|info| info.entries.is_some_and(|entries| at.entry.checked_add(1) == Some(entries)));
     let next = list.iter().find(|info| is_at_end && info.id > at.ledger && info.entries != Some(0));
     next.map_or(at, |next| Position { ledger: next.id, entry: -1 })
 }

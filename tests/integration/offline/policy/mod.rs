@@ -26,6 +26,7 @@ mod checked;
 mod due;
 mod generators;
 mod loads;
+mod positions;
 mod properties;
 mod reference;
 mod unknown_last;
