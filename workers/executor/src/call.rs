@@ -84,6 +84,9 @@ impl Executor {
                 let had_clients = last_check.had_clients() || conclusion.reasons.iter().any(|why| why.rule == "online");
                 let circumstances = Circumstances { had_clients, unloaded: conclusion.unloaded, ..Default::default() };
                 let after = after.as_ref().and_then(Candidate::topic);
+                if let Some(after) = after.filter(|_| conclusion.unloaded && !had_clients) {
+                    self.turns.record_unload(decision, topic, after);
+                }
                 conclusion.reasons.extend(self.review_topic(decision, topic, after, circumstances).await);
             }
             (Some(_), _) => {}

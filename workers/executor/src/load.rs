@@ -1,7 +1,7 @@
 //! Decides again whether an action, an undo or a clean-up may load its topic.
 
 use trimtab_events::internal::load::{LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
-use trimtab_events::{Decision, LedgerCandidate, Loaded, Verdict};
+use trimtab_events::{Decision, LedgerCandidate, Loaded, TopicState, Verdict};
 use trimtab_policy::internal::load::{Load, UNSAFE_LOAD, check_load, describe_effects, may_load, threats};
 use trimtab_policy::rules::exclude::Ruled;
 use trimtab_policy::{Context, PROTECTED, Policy, forbids_loading};
@@ -14,6 +14,25 @@ pub(crate) enum Origin {
     Plan,
     /// A decider, which cannot know those effects. The scanner has counted them towards the limits.
     Decider,
+}
+
+/// The effects of a load that a plan accounts for.
+pub(crate) struct Listed {
+    pub(crate) effects: LoadEffects,
+    /// Left empty by another action of the plan. Rules and protections still treat its content as unknown.
+    pub(crate) own_ledger: Option<i64>,
+}
+
+impl Listed {
+    fn covers(&self, effects: &LoadEffects, ledgers: &[i64]) -> bool {
+        let through_ledger = match ledgers.split_last() {
+            Some((last, earlier)) if [self.own_ledger, effects.through_ledger] == [Some(*last); 2] => {
+                earlier.last().copied().filter(|_| effects.ledgers > 1)
+            }
+            _ => effects.through_ledger,
+        };
+        LoadEffects { through_ledger, ..effects.clone() }.is_within(&self.effects)
+    }
 }
 
 /// What decides the load of one topic.
@@ -82,13 +101,13 @@ impl TopicFacts {
         &self,
         decision: &mut Decision,
         topic: &LedgerCandidate,
-        listed: Option<LoadEffects>,
+        listed: Option<Listed>,
         policy: &Policy,
         context: &Context<'_>,
     ) -> Result<(), Skipped> {
         let effects = self.effects(topic, Some(decision), policy, context)?;
         let says = describe_effects(&effects);
-        if listed.is_some_and(|listed| !effects.is_within(&listed)) {
+        if listed.is_some_and(|listed| !listed.covers(&effects, &TopicState::of_topic(topic).ledgers)) {
             let says = format!("{says}, which the plan does not list; plan again, with --ask-brokers for ZooKeeper");
             return Err(Skipped { rule: "changed", says, alive: false });
         }
@@ -96,5 +115,25 @@ impl TopicFacts {
         check_load(decision, topic, &self.wake, self.own.as_ref(), policy, context.now_ms).map_err(|violation| {
             Skipped { rule: "check", says: format!("the action would violate an invariant: {violation}"), alive: false }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_ledger_that_an_action_left_may_be_unlisted() {
+        let through = |through_ledger, ledgers| LoadEffects { through_ledger, ledgers, ..LoadEffects::default() };
+        for (listed, own_ledger, count, is_covered) in [
+            (None, Some(9), 1, true),
+            (Some(5), Some(9), 2, true),
+            (None, Some(9), 2, false),
+            (Some(5), Some(5), 2, false),
+            (Some(5), None, 1, false),
+        ] {
+            let plan = Listed { effects: through(listed, 1), own_ledger };
+            assert_eq!(plan.covers(&through(Some(9), count), &[1, 5, 9]), is_covered, "{listed:?} {own_ledger:?}");
+        }
     }
 }

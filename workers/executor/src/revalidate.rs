@@ -16,7 +16,7 @@ use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::{Conclusion, EXPIRED, GONE};
 use crate::execute::not_started;
 use crate::executor::Executor;
-use crate::load::{Origin, TopicFacts, forbids_preloading};
+use crate::load::{Listed, Origin, TopicFacts, forbids_preloading};
 
 /// The error is the outcome of a decision that must not be executed.
 type Valid<T> = Result<T, Box<Conclusion>>;
@@ -87,7 +87,10 @@ impl Executor {
                 wake.ok_or_else(|| Conclusion::skipped("changed", "the namespace's policies have just changed"))?;
             let facts = facts
                 .insert(TopicFacts { wake: WakeFacts { namespace: confirmed.namespace, ..wake }, own: confirmed.own });
-            let listed = (origin == Origin::Plan).then(|| LoadEffects::of(&decision.reasons));
+            let listed = (origin == Origin::Plan).then(|| Listed {
+                effects: LoadEffects::of(&decision.reasons),
+                own_ledger: self.turns.opened_ledger(decision),
+            });
             let admitted = facts.admit(&mut revalidated, topic, listed, &scoped, &self.context(decision));
             admitted.map(|()| revalidated).map_err(|refusal| Conclusion::skipped(refusal.rule, refusal.says).into())
         });

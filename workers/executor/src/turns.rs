@@ -5,15 +5,36 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use trimtab_events::names::partitioned_topic_of;
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Verdict};
+use trimtab_events::{Candidate, Decision, LastLedger, LedgerCandidate, Loaded, Verdict};
 use uuid::Uuid;
 
 #[derive(Default)]
 pub(crate) struct Turns {
     /// By partitioned topic, because the progress of a subscription spans all partitions.
     locks: Mutex<HashMap<String, Weak<RwLock<()>>>>,
-    /// The latest scan, and for each topic the highest ledger that its moves, deletions and expiries have freed.
-    freed: Mutex<(Uuid, HashMap<String, i64>)>,
+    /// The highest ledger that moves, deletions and expiries have freed.
+    freed: TopicLedgers,
+    /// The last ledger of unknown size that an action has opened, and closed without having seen a client.
+    opened: TopicLedgers,
+}
+
+/// One ledger id for each topic, kept for the latest scan.
+#[derive(Default)]
+struct TopicLedgers(Mutex<(Uuid, HashMap<String, i64>)>);
+
+impl TopicLedgers {
+    fn set(&self, decision: &Decision, id: i64) {
+        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if latest.0 != decision.scan.id {
+            *latest = (decision.scan.id, HashMap::new());
+        }
+        latest.1.insert(topic_of(decision).to_owned(), id);
+    }
+
+    fn get(&self, decision: &Decision) -> Option<i64> {
+        let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.1.get(topic_of(decision)).copied().filter(|_| latest.0 == decision.scan.id)
+    }
 }
 
 /// Ends when it is dropped.
@@ -47,25 +68,30 @@ impl Turns {
 
     /// Remembers what an action that changes subscriptions has freed.
     pub(crate) fn record_freed(&self, decision: &Decision, ledgers: &[i64]) {
-        let Some(highest) = ledgers.last().filter(|_| decision.consume.is_some() || !decision.expire.is_empty()) else {
-            return;
-        };
-        let mut freed = self.freed.lock().unwrap_or_else(PoisonError::into_inner);
-        if freed.0 != decision.scan.id {
-            *freed = (decision.scan.id, HashMap::new());
+        if let Some(highest) = ledgers.last().filter(|_| decision.consume.is_some() || !decision.expire.is_empty()) {
+            self.freed.set(decision, *highest);
         }
-        freed.1.insert(topic_of(decision).to_owned(), *highest);
     }
 
-    fn highest_freed(&self, decision: &Decision) -> Option<i64> {
-        let freed = self.freed.lock().unwrap_or_else(PoisonError::into_inner);
-        freed.1.get(topic_of(decision)).copied().filter(|_| freed.0 == decision.scan.id)
+    /// Call it after an action has unloaded a topic that no client used.
+    pub(crate) fn record_unload(&self, decision: &Decision, before: &LedgerCandidate, after: &LedgerCandidate) {
+        let [old, new] = [before, after].map(|topic| Some(topic.ledgers.present()?.last()?.id));
+        if let Some(id) = new.filter(|_| new > old && after.loaded == Loaded::No)
+            && matches!(before.last, LastLedger::Unknown { .. })
+        {
+            self.opened.set(decision, id);
+        }
+    }
+
+    /// The last ledger that an earlier action of the scan has left, which the plan could not list.
+    pub(crate) fn opened_ledger(&self, decision: &Decision) -> Option<i64> {
+        self.opened.get(decision)
     }
 
     /// Removes from a trim the ledgers and subscriptions that such actions of the same scan have deleted.
     pub(crate) fn reduce_trim(&self, decision: &mut Decision, topic: &LedgerCandidate) {
         let first = topic.ledgers.present().and_then(|list| list.first());
-        let (Some(highest), Some(first)) = (self.highest_freed(decision), first) else { return };
+        let (Some(highest), Some(first)) = (self.freed.get(decision), first) else { return };
         decision.ledgers.retain(|id| *id > highest || *id >= first.id);
         if let Some(cursors) = topic.cursors.present() {
             decision.expire.retain(|expire| cursors.iter().any(|cursor| cursor.name == expire.subscription));
@@ -79,7 +105,7 @@ impl Turns {
         let (Some(list), Some(planned)) = (list, planned) else { return false };
         matches!(decision.verdict, Verdict::Trim | Verdict::ExpireThenTrim | Verdict::Consume)
             && decision.offloaded_copies.is_empty()
-            && self.highest_freed(decision) >= Some(*planned)
+            && self.freed.get(decision) >= Some(*planned)
             && list.iter().all(|info| info.id > *planned)
     }
 }

@@ -64,7 +64,12 @@ fn check_plans(after_apply: fn(&mut StockCluster)) {
 
     scenario.direct_trims_free_the_planned_bytes(&unrestricted);
     let source = ["--from", &scenario.from, "--ask-brokers"];
-    super::stale::trims_and_moves_keep_each_other_and_the_idle_time(&scenario.cluster.rig.web(), &source);
+    let web = scenario.cluster.rig.web();
+    super::stale::trims_and_moves_keep_each_other_and_the_idle_time(&web, &source);
+    // The standalone scenario covers a URL on 5.0.
+    if (Version::V4_0..Version::V5_0).contains(&scenario.cluster.version) {
+        super::stale::trims_and_moves_keep_each_other_and_the_idle_time(&web, &["--from", &web]);
+    }
     scenario.failures.assert_none();
 }
 

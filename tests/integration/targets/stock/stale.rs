@@ -15,28 +15,28 @@ const RULES: &str = r#"
 broker_rate = 1000.0
 
 [[rules]]
-match = ["shop/joint/parts*"]
+match = ["shop/*/parts*"]
 subscription = ["a"]
 stale_after = "1s"
 trust = "field"
 grace = "1s"
 
 [[rules]]
-match = ["shop/joint/parts*"]
+match = ["shop/*/parts*"]
 subscription = ["b"]
 stale_after = "1s"
 sightings = 2
 grace = "1s"
 
 [[rules]]
-match = ["shop/joint/moved"]
+match = ["shop/*/moved"]
 subscription = ["*"]
 stale_after = "1s"
 sightings = 2
 grace = "0s"
 
 [[rules]]
-match = ["shop/joint/deleted"]
+match = ["shop/*/deleted"]
 subscription = ["*"]
 stale_after = "1s"
 sightings = 2
@@ -44,7 +44,7 @@ grace = "0s"
 action = "delete"
 
 [[rules]]
-match = ["shop/joint/expired"]
+match = ["shop/*/expired"]
 ttl = "1s"
 override = true
 stale_after = "1s"
@@ -52,28 +52,31 @@ sightings = 2
 grace = "0s"
 "#;
 
-struct Broker<'a>(&'a str);
+struct Broker<'a> {
+    web: &'a str,
+    namespace: &'a str,
+}
 
 impl Broker<'_> {
     fn call(&self, method: &str, path: &str, body: Value) -> String {
         let body = (!body.is_null()).then(|| body.to_string());
-        http::request(method, &format!("{}/{path}", self.0), None, body.as_deref()).unwrap().ok().expect(path).body
+        http::request(method, &format!("{}/{path}", self.web), None, body.as_deref()).unwrap().ok().expect(path).body
     }
 
     fn topic(&self, method: &str, path: &str) -> String {
-        self.call(method, &format!("admin/v2/persistent/shop/joint/{path}"), Null)
+        self.call(method, &format!("admin/v2/persistent/{}/{path}", self.namespace), Null)
     }
 
     fn set_retention(&self, limit: i64) {
         let retention = json!({ "retentionTimeInMinutes": limit, "retentionSizeInMB": limit });
-        self.call("POST", "admin/v2/namespaces/shop/joint/retention", retention);
+        self.call("POST", &format!("admin/v2/namespaces/{}/retention", self.namespace), retention);
     }
 
     /// Each topic gets 3 ledgers of one message. Its subscriptions are at the end of the first.
     fn seed(&self) {
-        self.call("PUT", "admin/v2/namespaces/shop/joint", Null);
+        self.call("PUT", &format!("admin/v2/namespaces/{}", self.namespace), Null);
         self.set_retention(-1);
-        self.call("PUT", "admin/v2/persistent/shop/joint/parts/partitions", json!(2));
+        self.call("PUT", &format!("admin/v2/persistent/{}/parts/partitions", self.namespace), json!(2));
         let for_subscriptions = |method: &str, suffix: &str| {
             for (topic, name) in TOPICS.iter().flat_map(|topic| [(topic, "a"), (topic, "b")]) {
                 self.topic(method, &format!("{topic}/subscription/{name}{suffix}"));
@@ -95,11 +98,11 @@ impl Broker<'_> {
 
     /// Goes to the owner, because a broker that owns only another partition neither redirects nor answers.
     fn publish(&self, topic: &str) {
-        let owner = self.call("GET", &format!("lookup/v2/topic/persistent/shop/joint/{topic}"), Null);
+        let owner = self.call("GET", &format!("lookup/v2/topic/persistent/{}/{topic}", self.namespace), Null);
         let owner: Value = serde_json::from_str(&owner).unwrap();
-        let path = format!("topics/persistent/shop/joint/{}", topic.replace("-partition-", "/partitions/"));
+        let path = format!("topics/persistent/{}/{}", self.namespace, topic.replace("-partition-", "/partitions/"));
         let body = json!({ "producerName": "rig", "messages": [{ "payload": "abc" }] });
-        Broker(owner["httpUrl"].as_str().unwrap()).call("POST", &path, body);
+        Broker { web: owner["httpUrl"].as_str().unwrap(), ..*self }.call("POST", &path, body);
     }
 }
 
@@ -115,19 +118,20 @@ fn idle_since(plan: &Plan, topic: &str) -> BTreeMap<String, Value> {
 
 /// `source` has the options that select the cluster, and `web` is a broker's address.
 pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&str]) {
-    let (broker, cli) = (Broker(web), Cli::new(source).with_file("--config", RULES));
+    let namespace = if source.contains(&web) { "shop/url-joint" } else { "shop/joint" };
+    let (broker, cli) = (Broker { web, namespace }, Cli::new(source).with_file("--config", RULES));
     broker.seed();
-    let scan = |topics: &str| cli.plan(&["--remember", "--namespace", "shop/joint", "--include", topics]);
+    let scan = |topics: &str| cli.plan(&["--remember", "--namespace", namespace, "--include", topics]);
     let scan_until = |topics: &str, verdicts: &[(&str, usize)]| {
         let is_due = |plan: &Plan| verdicts.iter().all(|(verdict, number)| count(plan, verdict) == *number);
         eventually!(format!("{verdicts:?}"), scan(topics), |plan| is_due(plan))
     };
-    scan("shop/joint/*");
-    let marks = scan_until("shop/joint/parts*", &[("trim", 2), ("mark", 4)]);
+    scan("shop/*/*");
+    let marks = scan_until("shop/*/parts*", &[("trim", 2), ("mark", 4)]);
     let _ = cli.try_apply(&marks).1.exits(0);
 
     let moves =
-        scan_until("shop/joint/*", &[("trim", 2), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 2)]);
+        scan_until("shop/*/*", &[("trim", 2), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 2)]);
     assert_eq!(idle_since(&moves, "parts"), idle_since(&marks, "parts"));
     let _ = cli.try_apply(&moves).1.exits(0);
 
@@ -137,6 +141,6 @@ pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&s
         assert_eq!(["a", "b"].map(|name| &stats["subscriptions"][name]["msgBacklog"]), [1, 1], "moved beyond the plan");
         broker.topic("PUT", "moved/unload");
     }
-    let rest = scan("shop/joint/moved");
+    let rest = scan("shop/*/moved");
     assert_eq!(idle_since(&rest, "moved"), idle_since(&moves, "moved"), "{}", rest.document);
 }
