@@ -91,5 +91,7 @@ fn estimate_loss(
         (_, 0 | 1) => format!("frees about {}", show_bytes(bytes)),
         (_, count) => format!("the {count} stale subscribers together free about {}", show_bytes(bytes)),
     };
-    (bytes, format!("up to {} unacknowledged {unit} would be discarded ({size})", consume.messages))
+    let last = if matches!(log.log, Log::JetStream(_)) { "" } else { "the last ledger and " };
+    let later = format!("the action can also reach {last}any published until then");
+    (bytes, format!("up to {} unacknowledged {unit} would be discarded ({size}); {later}", consume.messages))
 }

@@ -66,7 +66,12 @@ async fn marked_notice_gives_the_bytes_at_stake_or_says_unknown() {
         let Body::Notice(notice) = f.pop(Role::Audit).await.body().unwrap() else { panic!("no notice") };
         assert!(notice.bytes == bytes && notice.says.contains(message), "{notice:?}");
     };
-    check(pulsar, 500, "50 unacknowledged entries would be discarded (frees about 500 B)").await;
+    check(
+        pulsar,
+        500,
+        "50 unacknowledged entries would be discarded (frees about 500 B); the action can also reach the last ledger",
+    )
+    .await;
     check(hedwig, 0, "100 unacknowledged messages would be discarded (size unknown)").await;
 }
 

@@ -13,6 +13,9 @@ pub(super) fn describe(candidate: &Candidate, decision: &Decision) -> Option<Rea
     };
     let amount = format!("up to {} unacknowledged {unit}{batches}", consume.messages);
     let loss = match decision.verdict {
+        Verdict::Mark if !matches!(log.log, Log::JetStream(_)) => {
+            format!("nothing yet; after the grace period, {amount}, plus the last ledger and any published until then")
+        }
         Verdict::Mark => format!("nothing yet; after the grace period, {amount}, plus any published until then"),
         Verdict::Consume => amount,
         Verdict::DeleteSubscription => {
