@@ -179,8 +179,9 @@ impl Totals {
             println!("{}", serde_json::to_string(outcome)?);
             return Ok(());
         }
-        let why: Vec<&str> =
+        let mut why: Vec<&str> =
             outcome.explanations().map(|reason| strip_code(outcome.status.name(), &reason.says)).collect();
+        why.dedup_by(|next, previous| previous.ends_with(*next));
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
@@ -205,7 +206,9 @@ impl Totals {
         if !json {
             let (done, pending, skipped, failed) = (self.done, self.pending, self.skipped, self.failed);
             let freed = table::describe_freed(self.ledgers, self.bytes, done + pending + failed > 0, self.system);
-            println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}");
+            let is_lower_bound = self.system == System::Pulsar && self.ledgers > 0 && !self.storage.logical.complete;
+            let more = if is_lower_bound { ", not counting unknown sizes" } else { "" };
+            println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}{more}");
             table::print_freed_storage((self.system != System::JetStream).then_some(&self.storage));
         }
         let left = self.planned + self.cancelled - (self.done + self.pending + self.skipped + self.failed);
