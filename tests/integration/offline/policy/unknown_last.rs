@@ -102,7 +102,9 @@ properties! {
             return Ok(());
         }
         let hidden = LedgerCandidate { last: LastLedger::omitted(), ..topic.clone() };
-        for rules in [vec![], vec![rule(&spec)]] {
+        // A retention of 0 keeps no data, although it defers a ledger whose known close time has not passed yet.
+        let rule = Rule { retention_s: spec.retention_s.filter(|seconds| *seconds > 0), ..rule(&spec) };
+        for rules in [vec![], vec![rule]] {
             let [known, decision] = [&topic, &hidden].map(|topic| admitted(topic, rules.clone()));
             prop_assert_eq!(check(&decision, &hidden, NOW), Ok(()));
             if decision.verdict.acts() && decision.verdict != Verdict::StartClock {
