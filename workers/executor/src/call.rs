@@ -125,6 +125,10 @@ impl Executor {
         let noted = if let Some(effect) = alive {
             self.parts.activity.record_activity(log, name, effect.stood_at, now).await
         } else if matches!(log.log, Log::Pulsar(_)) {
+            let is_deleted = decision.verdict == Verdict::DeleteSubscription && log.position(name).is_none();
+            if is_deleted && moved_to.is_some() && !had_clients {
+                Box::pin(self.save_deletion(before, name)).await;
+            }
             return self.save_visit(decision, [before, log], moved_to, had_clients).await;
         } else if moved_to.is_some() && log.position(name) == moved_to {
             let own = consume.stale.iter().find(|stale| stale.subscription == *name);

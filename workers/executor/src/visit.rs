@@ -54,6 +54,33 @@ impl Executor {
         }
     }
 
+    /// Keeps the idle time of a subscription on the other partitions, after an action has deleted it on that of `before`.
+    pub(crate) async fn save_deletion(&self, before: &SubscriberCandidate, name: &str) {
+        let Some(rest) = self.observe_other_partition(before, name).await else { return };
+        if let [Some(old), Some(new)] = [before, &*rest].map(|log| log.subscribers.iter().find(|one| one.name == name))
+            && !matches!(new.connected, Evidence::Present(1..))
+            && let Err(e) = record_visit(&self.parts.activity, &rest, [old, new], Role::Deleted, self.now_ms()).await
+        {
+            warn!(subject = before.subject, error = %e, "cannot save a subscriber's state after the action");
+        }
+    }
+
+    /// The subscriptions of the next partition that has the one with this name.
+    async fn observe_other_partition(&self, log: &SubscriberCandidate, name: &str) -> Option<Box<SubscriberCandidate>> {
+        let Log::Pulsar(topic) = &log.log else { return None };
+        let Partition::Of { index, count: Evidence::Present(count) } = topic.partition else { return None };
+        for other in (index + 1..count).chain(0..index) {
+            let subject = format!("{}-partition-{other}", log.parent_subject());
+            // Unlike a subscription, a topic is read without its other partitions.
+            let seen = self.parts.inventory.observe(&subject).await.ok()?;
+            let cursors = seen.as_ref().and_then(|seen| seen.topic()?.cursors.present());
+            if cursors.into_iter().flatten().any(|cursor| cursor.name == name) {
+                return self.observe_subscriptions(&subscriber_subject(&subject, name)).await;
+            }
+        }
+        None
+    }
+
     /// Records the subscriptions that only the action has changed. `moved_to` is where it left its own subscription.
     pub(crate) async fn save_visit(
         &self,

@@ -18,6 +18,8 @@ pub enum Role {
     Attempted,
     /// It moved the subscription.
     Moved,
+    /// It deleted the subscription on one partition, and the others remain.
+    Deleted,
 }
 
 /// The stored times that visits have overwritten.
@@ -36,6 +38,10 @@ struct Times {
 impl Times {
     fn of(subscriber: &Subscriber) -> Times {
         Times { stored_ms: subscriber.stored_ms, alive_ms: subscriber.alive_ms }
+    }
+
+    fn latest_ms(self) -> i64 {
+        self.stored_ms.max(self.alive_ms)
     }
 }
 
@@ -75,17 +81,22 @@ pub async fn record_visit(
         Some((note, revision)) => (note, Expect::Revision(revision)),
         None => (ActionNote::new(subject), Expect::Absent),
     };
+    // A deletion writes no other partition's cursor, so a newer time there is not its own.
+    let visited = note.overwritten.map_or(0, |earlier| earlier.after.latest_ms());
+    if role == Role::Deleted && overwritten.after.latest_ms() > overwritten.before.latest_ms().max(visited) {
+        return Ok(());
+    }
     if note.chain.last() != Some(from) {
         note.chain = vec![from.clone()];
     }
     note.chain.extend((from != to).then(|| to.clone()));
     note.overwritten = Some(overwritten);
-    if role != Role::Bystander {
+    if matches!(role, Role::Attempted | Role::Moved) {
         // A topic that stays loaded stores the time of the attach only later.
         note.until_ms = now_ms;
     }
     activity.put(OWN, &key, &note, expect).await?;
-    if role != Role::Moved
+    if matches!(role, Role::Bystander | Role::Attempted)
         && from != to
         && let Some((mark, revision)) = activity.document::<Mark>(MARKS, &key).await?
         && mark.progress == *from

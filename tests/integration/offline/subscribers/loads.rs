@@ -60,3 +60,16 @@ async fn visit_hides_only_its_own_times() {
         }
     }
 }
+
+#[tokio::test]
+async fn deletion_on_one_partition_hides_no_write_on_another() {
+    for (written_ms, is_own) in [(NOW, true), (NOW + 1, false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let activity = Activity::new(store(&directory), "a");
+        let (before, mut rest) = (with_times(NOW, 0), with_times(written_ms, 0));
+        rest.subscribers[0].progress = Evidence::Present("other".into());
+        let old = &before.subscribers[0];
+        record_visit(&activity, &rest, [old, &rest.subscribers[0]], Role::Deleted, NOW + 5_000).await.unwrap();
+        assert_eq!(activity.is_own_progress(&rest, &old.name, old.progress.present().unwrap()).await.unwrap(), is_own);
+    }
+}

@@ -8,7 +8,15 @@ use trimtab_tests::{eventually, http};
 
 use super::fixture::{Cli, Plan};
 
-const TOPICS: [&str; 5] = ["moved", "expired", "deleted", "parts-partition-0", "parts-partition-1"];
+const TOPICS: [&str; 7] = [
+    "moved",
+    "expired",
+    "deleted",
+    "deleted-both-partition-0",
+    "deleted-both-partition-1",
+    "parts-partition-0",
+    "parts-partition-1",
+];
 
 const RULES: &str = r#"
 [limits]
@@ -36,7 +44,7 @@ sightings = 2
 grace = "0s"
 
 [[rules]]
-match = ["shop/*/deleted"]
+match = ["shop/*/deleted*"]
 subscription = ["*"]
 stale_after = "1s"
 sightings = 2
@@ -76,7 +84,9 @@ impl Broker<'_> {
     fn seed(&self) {
         self.call("PUT", &format!("admin/v2/namespaces/{}", self.namespace), Null);
         self.set_retention(-1);
-        self.call("PUT", &format!("admin/v2/persistent/{}/parts/partitions", self.namespace), json!(2));
+        for topic in ["parts", "deleted-both"] {
+            self.call("PUT", &format!("admin/v2/persistent/{}/{topic}/partitions", self.namespace), json!(2));
+        }
         let for_subscriptions = |method: &str, suffix: &str| {
             for (topic, name) in TOPICS.iter().flat_map(|topic| [(topic, "a"), (topic, "b")]) {
                 self.topic(method, &format!("{topic}/subscription/{name}{suffix}"));
@@ -131,7 +141,7 @@ pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&s
     let _ = cli.try_apply(&marks).1.exits(0);
 
     let moves =
-        scan_until("shop/*/*", &[("trim", 2), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 2)]);
+        scan_until("shop/*/*", &[("trim", 4), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 6)]);
     assert_eq!(idle_since(&moves, "parts"), idle_since(&marks, "parts"));
     let _ = cli.try_apply(&moves).1.exits(0);
 
