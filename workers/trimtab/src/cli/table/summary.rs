@@ -80,13 +80,8 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
 /// The outcomes of a scan's actions. `evaluated_all` is false if the scan may have missed actions.
 pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool, system: System) -> String {
     let statuses: Vec<String> = tally.statuses.iter().map(|(status, n)| format!("{n} {status}")).collect();
-    let none = if tally.announced > 0 {
-        "only notices were due"
-    } else if evaluated_all && tally.problems.is_empty() {
-        "no action was needed"
-    } else {
-        "no action ran"
-    };
+    let needs_none = evaluated_all && tally.problems.is_empty() && tally.announced == 0;
+    let none = if needs_none { "no action was needed" } else { "no action ran" };
     let statuses = if statuses.is_empty() { none.to_owned() } else { statuses.join(", ") };
     let acted = tally.statuses.keys().any(|status| status != "skipped");
     let mut text = format!("{statuses}; {}", describe_freed(tally.ledgers, tally.bytes, acted, system));
