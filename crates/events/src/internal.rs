@@ -5,6 +5,8 @@ pub mod input;
 pub mod load;
 pub mod v1;
 
+use std::fmt::Display;
+
 use serde_json::Value;
 
 use crate::{
@@ -49,3 +51,19 @@ macro_rules! impl_from_json {
 }
 
 impl_from_json!(Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState);
+
+/// A number with its noun: "1 ledger", "2 ledgers". The noun's plural must end in "s".
+pub fn count(number: impl Display, noun: &str) -> String {
+    let number = number.to_string();
+    let suffix = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{suffix}")
+}
+
+#[cfg(test)]
+mod tests {
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!([0, 1, 11].map(|number| count(number, "ledger")), ["0 ledgers", "1 ledger", "11 ledgers"]);
+    }
+}

@@ -7,6 +7,7 @@ mod audit;
 mod auth_params;
 mod bookie_http;
 mod bookkeeper;
+pub(crate) mod broker_conf;
 mod bus_sizes;
 pub(crate) mod client_conf;
 mod document;

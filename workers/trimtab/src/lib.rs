@@ -9,12 +9,15 @@ mod terminal;
 pub mod cli;
 mod compat;
 pub mod config;
+mod error;
 mod gauges;
 pub mod http;
 #[cfg(feature = "nats")]
 pub mod micro;
+mod process;
 #[cfg(feature = "nats")]
 mod scan_requests;
 mod systemd;
+mod wiring;
 
 pub use compat::*;

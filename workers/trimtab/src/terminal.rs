@@ -3,7 +3,12 @@
 //! They replace those of the standard library throughout this crate. Line breaks and tabs pass, so
 //! text that must stay on one line also goes through `cli::table::printable`.
 
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 macro_rules! println {
     () => { $crate::terminal::write_stdout("\n") };
@@ -29,4 +34,21 @@ pub(crate) fn write_stdout(text: &str) {
     if let Err(e) = io::stdout().write_all(trimtab_runtime::terminal::escape(text).as_bytes()) {
         assert!(e.kind() == ErrorKind::BrokenPipe, "cannot write to standard output: {e}");
     }
+}
+
+static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
+
+/// Sends warnings to standard error. A program that embeds trimtab receives them through `tracing` instead.
+pub(crate) fn claim() {
+    IS_CLAIMED.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn warn(warning: impl Display) {
+    if IS_CLAIMED.load(Ordering::Relaxed) { eprintln!("warning: {warning}") } else { tracing::warn!("{warning}") }
+}
+
+/// For warnings about the configuration, which a command can load several times.
+pub(crate) fn warn_once(warnings: impl IntoIterator<Item = String>) {
+    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    warnings.into_iter().filter(|warning| REPORTED.lock().insert(warning.clone())).for_each(warn);
 }

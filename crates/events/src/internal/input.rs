@@ -6,7 +6,9 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 /// The byte order mark of UTF-8, for readers that stream their input.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -161,7 +163,7 @@ impl<K: Ord, V: Clone> Memo<K, V> {
     }
 
     fn recall(&self, key: K, read: impl FnOnce() -> Result<V, Cause>) -> Result<V, Cause> {
-        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
+        let slot = self.0.lock().entry(key).or_default().clone();
         slot.get_or_init(read).clone()
     }
 }

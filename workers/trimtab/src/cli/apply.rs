@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::StreamExt;
 use tracing::Instrument;
-use trimtab_events::internal::show_freed;
+use trimtab_events::internal::{count, show_freed};
 use trimtab_events::{Decision, Outcome, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
@@ -20,11 +20,12 @@ use trimtab_target_api::internal::{is_address, is_recorded_cluster};
 
 use super::args::ApplyArgs;
 use super::deployment::watch_start_up;
-use super::process::Process;
-use super::signals::unless_stopped;
-use super::text::{count, other_cluster, strip_code};
-use super::{Context, Exit, Usage, runtime, table};
+use super::text::{other_cluster, strip_code};
+use super::{Context, Exit, table};
 use crate::config::{ProcessConfig, RunMode, System, show_bytes};
+use crate::error::{Usage, unless_stopped};
+use crate::process::Process;
+use crate::wiring;
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
@@ -61,8 +62,8 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         let why = "was made with the protections stored on NATS; give the same --nats or --config as to `trimtab plan`";
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
     }
-    let journal = runtime::open_audit_log(&config, "executor", clock.clone())?;
-    let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
+    let journal = wiring::open_audit_log(&config, "executor", clock.clone())?;
+    let live = unless_stopped(&context.stop, wiring::connect_target(&config, Some(journal.clone()))).await?;
     let identity = live.inventory.identity().await?;
     let recorded = plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster);
     if !is_recorded_cluster(live.inventory.as_ref(), &identity, recorded, &notes.fingerprint).await? {
@@ -80,7 +81,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
                    create a new plan";
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
     }
-    super::print_warnings(&notes.warnings);
+    notes.warnings.iter().for_each(crate::terminal::warn);
     if let Some(why) = exceeded_limit(&plan, &notes, plan.totals.proposed, scan, &config.caps) {
         eprintln!("{}", super::describe_exceeded_limit(&why));
         return Ok(Exit::Stopped);
@@ -88,7 +89,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     if !context.json() && decisions.iter().any(|decision| table::purges_stream(decision.verdict, &decision.subject)) {
         println!("{}\n", table::REMOTE_COPIES);
     }
-    let opened = Process::open_store(config, runtime::StoreAccess::Exclusive).await;
+    let opened = Process::open_store(config, wiring::StoreAccess::Exclusive).await;
     let mut process = opened.context("cannot read the protections, so no action runs")?;
     process.stop = context.stop.child_token();
     process.exclusions = plan.scope.exclude;

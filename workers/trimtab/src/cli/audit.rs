@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_bus::Role;
 use trimtab_events::internal::input::Input;
-use trimtab_events::internal::show_freed;
+use trimtab_events::internal::{count, show_freed};
 use trimtab_events::names::Naming;
 use trimtab_events::{Reason, STORAGE};
 use trimtab_executor::compaction::is_compaction_record;
@@ -17,9 +17,10 @@ use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
 
 use super::args::{ArchiveCommand, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
 use super::table::{print, table};
-use super::text::{count, strip_code};
-use super::{Context, Exit, Usage, roles};
+use super::text::strip_code;
+use super::{Context, Exit, roles};
 use crate::config::{System, show_bytes};
+use crate::error::Usage;
 
 /// The JSON status of an action that has an intent record but no outcome.
 const IN_PROGRESS: &str = "under way";
@@ -61,7 +62,7 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
     if let Some(file) = &file.file {
         return Ok(vec![Input::AuditLog.seekable_file(file)?]);
     }
-    let directory = super::runtime::audit_directory(&context.global.process_config()?)?;
+    let directory = crate::wiring::audit_directory(&context.global.process_config()?)?;
     if directory.try_exists().is_ok_and(|exists| !exists) {
         anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
     }

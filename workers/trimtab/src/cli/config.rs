@@ -6,8 +6,10 @@ use trimtab_runtime::clock::Clock;
 
 use super::args::{ConfigArgs, ConfigCommand};
 use super::selection::{clusters_of_name, only_target};
-use super::{Context, Exit, Usage, init, runtime};
+use super::{Context, Exit, init};
 use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::wiring;
 
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -19,7 +21,7 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
             let naming = config.system.naming();
             let subject = format!("{}{}", naming.scheme(), name.path());
             let scope = Scope { topic: Some(subject.clone()), ..Scope::default() };
-            runtime::scope_check(&config)(&scope).map_err(|e| Usage(e.to_string()))?;
+            wiring::scope_check(&config)(&scope).map_err(|e| Usage(e.to_string()))?;
             let (policy, target) = (config.policy()?, config.target());
             if let Some(reason) = policy.protection(target, &subject, name.subscription(), Clock::system().now_ms()) {
                 eprintln!("{topic} is kept: {}", reason.says);
@@ -53,6 +55,6 @@ fn check(configs: &[ProcessConfig]) -> anyhow::Result<()> {
         [only] if only.named.is_none() => println!("{:#}", targets[only.target()]),
         _ => println!("{:#}", serde_json::json!({ "targets": targets })),
     }
-    super::print_warnings(&warnings);
+    warnings.iter().for_each(crate::terminal::warn);
     Ok(())
 }

@@ -1,22 +1,24 @@
 //! `confirm`: approves a scan that exceeded a safety limit, or resumes a target that an unplanned change has stopped.
 
 use serde_json::{Value, json};
+use trimtab_events::internal::count;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_state::internal::Stops;
 use trimtab_state::scans::{Gate, Scans};
 use uuid::Uuid;
 
 use super::args::ConfirmArgs;
-use super::process::Process;
 use super::table::printable;
-use super::text::count;
-use super::{Context, Exit, Usage, runtime};
+use super::{Context, Exit};
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring;
 
 pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
-    let process = Process::open_store(config, runtime::StoreAccess::Shared).await?;
-    let journal = runtime::open_audit_log(&process.config, "confirm", process.clock.clone())?;
+    let process = Process::open_store(config, wiring::StoreAccess::Shared).await?;
+    let journal = wiring::open_audit_log(&process.config, "confirm", process.clock.clone())?;
     let exit = match process.scans.gate(args.scan).await? {
         Some(gate) => confirm_scan(&process.scans, &journal, &gate, &args.by).await,
         None => resume_target(Stops(&process.scans), &journal, args.scan, &args.by).await,

@@ -10,11 +10,13 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::{ConsoleArgs, ConsoleCommand};
-use super::deployment::{ConsoleOptions, Deployment, ProcessKind, ProcessStatus, Started, watch_start_up};
-use super::process::{PlanSource, Process};
+use super::deployment::{ConsoleOptions, Deployment, PlanSource, ProcessKind, ProcessStatus, Started, watch_start_up};
 use super::selection::{snapshot_target, targets_in_scope};
-use super::{Context, Exit, Usage, roles, runtime, snapshot};
+use super::{Context, Exit, roles, snapshot};
 use crate::config::{ProcessConfig, RunMode};
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring;
 
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8222);
 
@@ -44,7 +46,7 @@ pub(crate) async fn serve(
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {
     let start = async |deployment: &mut Deployment| start(context, deployment, scope, snapshot.as_deref()).await;
-    Deployment::serve(context, configs, runtime::instance_name(), ProcessKind::Console, start).await
+    Deployment::serve(context, configs, wiring::instance_name(), ProcessKind::Console, start).await
 }
 
 async fn start(
@@ -55,7 +57,7 @@ async fn start(
 ) -> anyhow::Result<()> {
     deployment.exclude(&scope);
     let config = &deployment.root.config;
-    let journal = runtime::open_audit_log(config, "console", deployment.root.clock.clone())?;
+    let journal = wiring::open_audit_log(config, "console", deployment.root.clock.clone())?;
     let source = match snapshot {
         Some(file) => open_snapshot(deployment, file).await?,
         None => connect_targets(deployment, journal.clone()).await?,
@@ -89,7 +91,7 @@ async fn connect_targets(deployment: &Deployment, journal: Arc<Journal>) -> anyh
     let signer = Signer::ephemeral();
     let journal = if executes {
         // The executors in this process write to the same audit log as those of `run` and `apply`.
-        let log = runtime::open_audit_log(&root.config, "executor", root.clock.clone())?;
+        let log = wiring::open_audit_log(&root.config, "executor", root.clock.clone())?;
         deployment.start_audit_workers(&log, &Trusted::new([signer.public_key()])?)?;
         log
     } else {

@@ -5,7 +5,9 @@ use trimtab_events::Event;
 use trimtab_runtime::clock::timestamp;
 
 use super::args::{DeadArgs, DeadCommand, use_context_as_bus};
-use super::{Context, Exit, Usage, runtime, table};
+use super::{Context, Exit, table};
+use crate::error::Usage;
+use crate::wiring;
 
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.process_config()?;
@@ -16,7 +18,7 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
         anyhow::bail!(Usage(why.to_owned()));
     }
     config.nats.create = false;
-    let bus = runtime::open_backends(&config, &runtime::instance_name()).await?.bus;
+    let bus = wiring::open_backends(&config, &wiring::instance_name()).await?.bus;
     match args.command {
         DeadCommand::List { limit } => {
             let letters = bus.dead(limit).await?;

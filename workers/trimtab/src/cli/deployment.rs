@@ -3,16 +3,19 @@
 mod bus;
 mod checks;
 mod console;
+mod console_parts;
+mod credentials_check;
 mod kind;
 mod lifecycle;
 mod status;
 mod watchdog;
 mod workers;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{Instrument, info, info_span, warn};
 use trimtab_events::Scope;
@@ -21,16 +24,16 @@ use trimtab_runtime::retry::Delays;
 use trimtab_scanner::follow::FollowState;
 
 pub(crate) use self::console::ConsoleOptions;
+pub(crate) use self::console_parts::PlanSource;
 pub(crate) use self::kind::ProcessKind;
 pub(crate) use self::status::ProcessStatus;
 pub(crate) use self::watchdog::watch_start_up;
 pub(crate) use self::workers::LocalWorkers;
-use super::process::Process;
-use super::runtime::{ConnectedTarget, StoreAccess};
-use super::signals::unless_stopped;
-use super::text::describe_error;
-use super::{Context, is_usage_error};
+use super::Context;
 use crate::config::ProcessConfig;
+use crate::error::{describe_error, is_usage_error, unless_stopped};
+use crate::process::Process;
+use crate::wiring::{ConnectedTarget, StoreAccess};
 
 /// The delays between attempts to start a target that is down.
 const RECONNECT: Delays = Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
@@ -124,7 +127,7 @@ impl Deployment {
             let starting = async move {
                 if let Some(Err(e)) = stop.run_until_cancelled(target.start_with_retries(start)).await {
                     let e = e.context(format!("target {}", target.name()));
-                    failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(e);
+                    failure.lock().get_or_insert(e);
                     stop.cancel();
                 }
             };
@@ -139,7 +142,7 @@ impl Deployment {
     /// If the configuration of a target stopped the process.
     pub(crate) async fn shut_down(self) -> anyhow::Result<()> {
         self.root.shut_down().await;
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+        self.failure.lock().take().map_or(Ok(()), Err)
     }
 }
 

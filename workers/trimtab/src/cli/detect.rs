@@ -4,9 +4,9 @@ use std::path::Path;
 
 use trimtab_targets::snapshot::Contents;
 
-use super::Usage;
-use super::runtime::targets::target_for;
 use crate::config::{HedwigSettings, ProcessConfig, System};
+use crate::error::Usage;
+use crate::wiring::systems::target_for;
 
 /// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
 /// that default. Call it before the policy or the target name is derived from `config`.

@@ -14,10 +14,11 @@ use trimtab_executor::compaction::has_full_directory;
 use trimtab_state::disks::Disks;
 
 use super::args::{DiskArgs, DiskCommand};
-use super::process::Process;
-use super::runtime::StoreAccess;
-use super::{Context, Exit, Usage};
+use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring::StoreAccess;
 
 pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Exit> {
     if let Some(DiskCommand::Compact(compact)) = args.command {
@@ -61,7 +62,7 @@ async fn report_on_files(config: &ProcessConfig, args: &DiskArgs) -> anyhow::Res
             (None, Some("the bookie is stopped, has no HTTP server, or does not match --bookie-host".to_owned()))
         }
         Ok(running) => (running, None),
-        Err(e) => (None, Some(super::text::describe_error(&e))),
+        Err(e) => (None, Some(crate::error::describe_error(&e))),
     };
     let (status, settings) = running.unzip();
     let options = measure::Options {

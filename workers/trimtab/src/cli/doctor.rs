@@ -17,9 +17,9 @@ use trimtab_targets::pulsar::auth::Secret;
 use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
-use super::runtime::targets::{SYSTEMS, target_for};
 use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode, System, show_bytes};
+use crate::wiring::systems::{SYSTEMS, target_for};
 
 /// Less free space than this in the state directory causes a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
@@ -126,11 +126,11 @@ async fn check_target(config: &ProcessConfig, system: System) -> Vec<Finding> {
 
 #[cfg(feature = "nats")]
 async fn check_bus(config: &ProcessConfig) -> Vec<Finding> {
-    use super::runtime::{self, is_server_too_old};
+    use crate::wiring::{self, is_server_too_old};
 
     let mut config = config.clone();
     config.nats.create = false;
-    let backends = match runtime::open_backends(&config, &runtime::instance_name()).await {
+    let backends = match wiring::open_backends(&config, &wiring::instance_name()).await {
         Ok(backends) => backends,
         Err(e) => {
             let advice =

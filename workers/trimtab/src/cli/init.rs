@@ -6,11 +6,12 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
+use super::Exit;
 use super::args::InitArgs;
-use super::runtime::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
-use super::runtime::targets::{Target, target_for};
-use super::{Exit, Usage};
 use crate::config::{ProcessConfig, System};
+use crate::error::Usage;
+use crate::wiring::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
+use crate::wiring::systems::{Target, target_for};
 
 /// Runs the questionnaire and writes the file. An existing file is never overwritten.
 pub(crate) fn init(args: &InitArgs, broker_conf: Option<&Path>) -> anyhow::Result<Exit> {

@@ -6,8 +6,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use anyhow::Context as _;
 use trimtab_runtime::sign::Signer;
 
+use super::Exit;
 use super::args::{KeysArgs, KeysCommand};
-use super::{Exit, Usage};
+use crate::error::Usage;
 
 pub(crate) fn keys(args: &KeysArgs) -> anyhow::Result<Exit> {
     let signer = match &args.command {

@@ -3,11 +3,9 @@
 mod apply;
 mod args;
 mod audit;
-mod broker_conf;
 mod config;
 mod confirm;
 mod console;
-mod credentials_check;
 mod dead;
 mod demo;
 mod deployment;
@@ -22,36 +20,33 @@ mod nats;
 mod parse;
 mod plan;
 mod planning;
-mod process;
 mod progress;
 mod protect;
 mod recover;
 mod recovery;
 mod roles;
 mod run;
-mod runtime;
 mod scan;
 mod selection;
 mod signals;
 mod snapshot;
-#[cfg(feature = "nats")]
-mod spawn;
 mod status;
 mod table;
 mod text;
 mod undo;
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 
+use args::{FullArgs, FullCommand};
 use tokio_util::sync::CancellationToken;
 use trimtab_bus::Role;
 use trimtab_runtime::config::TelemetryConfig;
 use trimtab_runtime::telemetry::{self, Telemetry, TelemetryError};
 
+use crate::error::{Interrupted, describe_error, is_usage_error};
+use crate::terminal::warn_once;
+
 pub use args::{Args, Command, command};
-use args::{FullArgs, FullCommand};
 
 /// Exit codes, the same for all commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,30 +72,10 @@ fn describe_exceeded_limit(why: &str) -> String {
     format!("stopped before the first action: {why}{hint}")
 }
 
-fn print_warnings(warnings: &[String]) {
-    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-}
-
-/// For warnings about the configuration, which a command can load several times.
-fn warn_once(warnings: impl IntoIterator<Item = String>) {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
-    print_warnings(&warnings.into_iter().filter(|warning| printed.insert(warning.clone())).collect::<Vec<_>>());
-}
-
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)
     }
-}
-
-/// An error in the arguments or the configuration, which ends the process with exit code 2.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Usage(pub(crate) String);
-
-fn is_usage_error(error: &anyhow::Error) -> bool {
-    error.is::<Usage>() || error.is::<crate::config::ConfigError>()
 }
 
 fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
@@ -135,9 +110,10 @@ fn exit_if_interrupted(command: &FullCommand) -> Exit {
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
+    crate::terminal::claim();
     let args = parse::parse();
     match crate::config::check_variables(parse::flag_names) {
-        Ok(warnings) => print_warnings(&warnings),
+        Ok(warnings) => warn_once(warnings),
         Err(e) => {
             eprintln!("trimtab: {e}");
             return Exit::Usage.into();
@@ -173,7 +149,7 @@ pub fn main() -> ExitCode {
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match result {
         Ok(exit) => exit.into(),
-        Err(e) if e.is::<signals::Interrupted>() => Exit::Done.into(),
+        Err(e) if e.is::<Interrupted>() => Exit::Done.into(),
         Err(e) => {
             // The reader closed the pipe, as in `trimtab plan --output json | head`.
             if e.chain()
@@ -181,7 +157,7 @@ pub fn main() -> ExitCode {
             {
                 return Exit::Done.into();
             }
-            eprintln!("trimtab: {}", text::describe_error(&e));
+            eprintln!("trimtab: {}", describe_error(&e));
             if is_usage_error(&e) { Exit::Usage.into() } else { Exit::Failed.into() }
         }
     }

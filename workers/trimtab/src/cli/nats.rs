@@ -11,12 +11,13 @@ use tracing::warn;
 #[cfg(feature = "nats")]
 use super::args::NatsCommand;
 use super::args::{NatsArgs, use_context_as_bus};
-use super::signals::unless_stopped;
-#[cfg(feature = "nats")]
-use super::text::count;
-use super::{Context, Exit, Usage, runtime};
+use super::{Context, Exit};
 #[cfg(feature = "nats")]
 use crate::config::ProcessConfig;
+use crate::error::{Usage, unless_stopped};
+use crate::wiring;
+#[cfg(feature = "nats")]
+use trimtab_events::internal::count;
 
 /// The key-value buckets. The last one, for disk reports, is the only one that the workers do not need.
 #[cfg(feature = "nats")]
@@ -46,7 +47,7 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
         ));
     }
     config.nats.create = false;
-    let backends = unless_stopped(&context.stop, runtime::open_backends(&config, &runtime::instance_name())).await?;
+    let backends = unless_stopped(&context.stop, wiring::open_backends(&config, &wiring::instance_name())).await?;
     #[cfg(feature = "nats")]
     if let Some(nats) = &backends.nats {
         match args.command {
@@ -118,7 +119,7 @@ fn warn_of_single_replica(config: &ProcessConfig, nats: &trimtab_bus::JetStream)
 #[cfg(feature = "nats")]
 fn write_definitions(config: &ProcessConfig, directory: &Path) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
-    let settings = runtime::definition_settings(config);
+    let settings = wiring::definition_settings(config);
     for definition in trimtab_bus::JetStream::definitions_with(&settings, &BUCKETS)? {
         let trimtab_bus::Definition { stream, consumer, config } = definition;
         let (file, command) = match &consumer {

@@ -21,6 +21,7 @@ use super::planning::{PlanSession, TargetRow, open_evidence_log};
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::unless_stopped;
 
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut configs = context.global.configs()?;
@@ -63,12 +64,11 @@ async fn plan_targets(
     };
     let retire_all = |_: &_| files.iter().flatten().filter(|_| several).for_each(|file| retire(file));
     let (evidence_log, session) = opened.await.inspect_err(retire_all)?;
-    if args.snapshot.is_none() && configs.iter().any(super::planning::wakes_namespaces) {
+    if args.snapshot.is_none() && configs.iter().any(ProcessConfig::wakes_namespaces) {
         super::signals::stop_on_signals(context.stop.clone())?;
     }
     let create = async |config: &ProcessConfig, file: &Option<PathBuf>| {
-        let input =
-            super::signals::unless_stopped(&context.stop, PlanInput::open(config, args, evidence_log.as_ref())).await?;
+        let input = unless_stopped(&context.stop, PlanInput::open(config, args, evidence_log.as_ref())).await?;
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
         file.iter().try_for_each(|file| plan.save(file))?;
         if several { output::print_section(context, args, config, plan) } else { Ok(plan) }

@@ -17,17 +17,17 @@ use uuid::Uuid;
 
 pub(super) use self::findings::Findings;
 pub(super) use self::totals::{TargetRow, Total, print_target_heading, print_totals};
-use super::process::Process;
 use super::progress::PlanProgress;
-use super::runtime::{self, ConnectedTarget, StoreAccess};
-use super::signals::unless_stopped;
 use super::table::Groups;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
+use crate::error::unless_stopped;
+use crate::process::Process;
+use crate::wiring::{self, ConnectedTarget, StoreAccess};
 
 /// Opens the audit log for the evidence of targets that query their brokers, if there are any.
 pub(super) fn open_evidence_log(configs: &[ProcessConfig]) -> anyhow::Result<Option<Arc<Journal>>> {
     let asking = configs.iter().find(|config| config.pulsar.ask_brokers);
-    asking.map(|config| runtime::open_audit_log(config, "plan", Clock::system())).transpose()
+    asking.map(|config| wiring::open_audit_log(config, "plan", Clock::system())).transpose()
 }
 
 /// Connects to a target. `evidence_log` is the result of [`open_evidence_log`].
@@ -35,20 +35,15 @@ pub(super) async fn connect(
     config: &ProcessConfig,
     evidence_log: Option<&Arc<Journal>>,
 ) -> anyhow::Result<ConnectedTarget> {
-    runtime::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
-}
-
-/// Whether a scan of this target sends requests about topics.
-pub(super) fn wakes_namespaces(config: &ProcessConfig) -> bool {
-    config.system == System::Pulsar && config.pulsar.scan_calls_brokers()
+    wiring::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
 }
 
 /// What a dry run of these live targets did to them.
 pub(super) fn describe_changes(configs: &[ProcessConfig]) -> &'static str {
     let consents = |config: &ProcessConfig| config.rules.iter().any(|rule| rule.allow_namespace_load);
-    match configs.iter().any(|config| wakes_namespaces(config) && consents(config)) {
+    match configs.iter().any(|config| config.wakes_namespaces() && consents(config)) {
         true => "No action ran, but brokers may have applied their policies where allow_namespace_load is set.",
-        false if configs.iter().any(wakes_namespaces) => {
+        false if configs.iter().any(ProcessConfig::wakes_namespaces) => {
             "No user topic was changed, but asking brokers can split one bundle per namespace; see docs/pulsar-loading.md."
         }
         false => "Nothing was changed.",
@@ -87,8 +82,8 @@ impl PlanSession {
         stop: &CancellationToken,
     ) -> anyhow::Result<PlanSession> {
         // The store records what a scan wakes, for a release after a crash.
-        if configs.iter().any(wakes_namespaces)
-            && let Err(e) = runtime::create_local_store(&configs[0])
+        if configs.iter().any(ProcessConfig::wakes_namespaces)
+            && let Err(e) = wiring::create_local_store(&configs[0])
         {
             eprintln!("warning: if this scan is killed, the namespace that it reads is not released: {e:#}");
         }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::{Instant, sleep};
+use trimtab_events::internal::count;
 use trimtab_scanner::plan::Planner;
 use trimtab_state::scans::Scans;
 use uuid::Uuid;
 
 use self::inventory::TrackedInventory;
-use super::text::count;
 use crate::config::{ProcessConfig, System};
 
 /// A scan that ends sooner shows no progress.

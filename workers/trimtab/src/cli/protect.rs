@@ -16,13 +16,13 @@ use trimtab_state::protections::apply_to_all;
 pub(crate) use self::store::protect_store;
 use super::args::ProtectArgs;
 use super::deployment::Deployment;
-use super::process::{Process, guarded_target};
-use super::runtime::{self, StoreAccess};
 use super::selection::{clusters_of_name, only_target};
 use super::table::{print, printable, table};
-use super::text::describe_error;
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::describe_error;
+use crate::process::{Process, guarded_target};
+use crate::wiring::{self, StoreAccess};
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
     let selected = context.global.configs_without_access()?;
@@ -45,7 +45,7 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     match (args.subject.clone(), args.by) {
         (Some(subject), Some(by)) => {
             let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
-            let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
+            let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
             let services = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
             apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
@@ -60,7 +60,7 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     }
     warn_if_blocked(&deployment).await;
     deployment.shut_down().await?;
-    if checks.iter().any(|(config, _)| super::planning::wakes_namespaces(config)) {
+    if checks.iter().any(|(config, _)| config.wakes_namespaces()) {
         super::signals::stop_on_signals(context.stop.clone())?;
     }
     for (mut config, name) in checks {
@@ -128,7 +128,7 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
     } else {
         ""
     };
-    println!("Target: {}{all}\nStore:  {}", clusters.join(", "), runtime::describe_store(&process.config)?);
+    println!("Target: {}{all}\nStore:  {}", clusters.join(", "), wiring::describe_store(&process.config)?);
     if !remove && process.config.state_dir.is_none() && process.config.nats.url.is_none() {
         println!("This is the default store. If your workers use another, repeat the command with their --config.");
     }
@@ -161,6 +161,6 @@ async fn list_protections(context: &Context, process: &Process) -> anyhow::Resul
         rows.add_row(["marked", &mark.subject, "", &timestamp(mark.marked_ms).to_string(), ""].map(printable));
     }
     print(&rows);
-    println!("\nStore: {}", runtime::describe_store(&process.config)?);
+    println!("\nStore: {}", wiring::describe_store(&process.config)?);
     Ok(())
 }

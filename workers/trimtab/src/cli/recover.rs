@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result};
 use futures::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use trimtab_events::internal::count;
 use trimtab_recovery::{DirProgress, Outcome, Stop, check_outside_log_dirs};
 use trimtab_recovery_worker::{FOLDER, ProgressReporter, ProgressStore, Run, SegmentVerifier};
 use trimtab_runtime::clock::Clock;
@@ -24,9 +25,10 @@ use self::options::resolve_options;
 use self::output::{ProgressDisplay, print_report};
 use self::workers::Workers;
 use super::args::RecoverArgs;
-use super::text::{count, describe_error};
-use super::{Context, Exit, Usage, runtime};
+use super::{Context, Exit};
+use crate::error::{Usage, describe_error};
 use crate::http::{self, Served};
+use crate::wiring;
 
 /// Short, because the final progress update is optional and the broker is waiting to start.
 const FINAL_PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,8 +74,8 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let listening = tokio::spawn(segments.clone().listen(ended.clone()).boxed());
     let run = Run {
         id: uuid::Uuid::now_v7(),
-        host: runtime::host_name(),
-        finisher: workers.as_ref().map_or_else(runtime::instance_name, |workers| workers.instance.clone()),
+        host: wiring::host_name(),
+        finisher: workers.as_ref().map_or_else(wiring::instance_name, |workers| workers.instance.clone()),
         check: args.check,
         started_ms: Clock::system().now_ms(),
     };

@@ -11,9 +11,10 @@ use trimtab_runtime::metrics::RecoveryMetrics;
 
 use super::args::RecoveryArgs;
 use super::deployment::{Deployment, ProcessKind, ProcessStatus};
-use super::text::describe_error;
-use super::{Context, Exit, Usage, roles, runtime};
+use super::{Context, Exit, roles};
 use crate::config::types::apply_flag;
+use crate::error::{Usage, describe_error};
+use crate::wiring;
 
 /// Runs the worker until the process is stopped.
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
@@ -46,7 +47,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = args.threads.map_or(cores, usize::from);
     let signer = roles::signer(&config, "recovery worker")?;
-    let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
+    let instance = args.name.clone().unwrap_or_else(wiring::instance_name);
     let signing_keys = vec![signer.public_key()];
     let deployment = Deployment::open(context, vec![config], instance).await?;
     drop(watchdog);

@@ -9,9 +9,11 @@ use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::RoleArgs;
 use super::deployment::{Deployment, ProcessKind, Started, watch_start_up};
-use super::process::Process;
-use super::{Context, Exit, Usage, runtime};
+use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode};
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring;
 
 /// Loads the signing key of a process whose events are verified by other processes.
 pub(super) fn signer(config: &ProcessConfig, role: &str) -> anyhow::Result<Signer> {
@@ -39,7 +41,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     let configs = args.configs(&context.global, role)?;
     drop(watchdog);
     check_arguments(&configs, &args, role)?;
-    let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
+    let instance = args.name.clone().unwrap_or_else(wiring::instance_name);
     let start = async |deployment: &mut Deployment| {
         deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
         deployment.root.exit_when_idle = args.exit_when_idle;
@@ -55,7 +57,7 @@ async fn start_role(context: &Context, deployment: &Deployment, args: &RoleArgs,
     let file = format!("{}-{}", role.name(), args.name.as_deref().unwrap_or("main"));
     let mut status = ProcessKind::Worker(role).status();
     let root = &deployment.root;
-    let open_audit_log = || runtime::open_audit_log(&root.config, &file, root.clock.clone());
+    let open_audit_log = || wiring::open_audit_log(&root.config, &file, root.clock.clone());
     match role {
         Role::Scanner => {
             deployment.join_bus(role).await?;

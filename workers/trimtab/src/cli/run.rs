@@ -10,8 +10,9 @@ use super::args::RunArgs;
 use super::deployment::watch_start_up;
 use super::selection::targets_in_scope;
 use super::signals::partial_if_interrupted;
-use super::{Context, Exit, Usage};
+use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode};
+use crate::error::Usage;
 
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();

@@ -7,9 +7,10 @@ use trimtab_events::{Scope, Trigger};
 use super::args::ScanArgs;
 use super::deployment::{Deployment, Target};
 use super::selection::{combined_exit, targets_in_scope};
-use super::text::describe_error;
-use super::{Context, Exit, Usage, runtime};
+use super::{Context, Exit};
 use crate::config::{ProcessConfig, System};
+use crate::error::{Usage, describe_error};
+use crate::wiring;
 
 pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
@@ -19,7 +20,7 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
             "`scan` needs running scanners: give --nats URL, or use `run` to scan in this process".to_owned()
         ));
     }
-    let deployment = Deployment::open(context, configs, runtime::instance_name()).await?;
+    let deployment = Deployment::open(context, configs, wiring::instance_name()).await?;
     let exit = match deployment.targets.as_slice() {
         [only] => scan_target(context, only, &scope, args.wait).await?,
         several => {

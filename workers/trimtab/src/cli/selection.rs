@@ -2,8 +2,10 @@
 
 use trimtab_events::Scope;
 
-use super::{Exit, Usage, runtime};
+use super::Exit;
 use crate::config::{ProcessConfig, System};
+use crate::error::Usage;
+use crate::wiring;
 
 /// The targets that `scope` can belong to. A single target is kept, so that its own check explains an invalid scope.
 pub(crate) fn targets_in_scope(mut configs: Vec<ProcessConfig>, scope: &Scope) -> Result<Vec<ProcessConfig>, Usage> {
@@ -12,7 +14,7 @@ pub(crate) fn targets_in_scope(mut configs: Vec<ProcessConfig>, scope: &Scope) -
     }
     let mut causes = Vec::new();
     configs.retain(|config| {
-        let checked = runtime::scope_check(config)(scope);
+        let checked = wiring::scope_check(config)(scope);
         checked.inspect_err(|e| causes.push(format!("{}: {e}", config.target()))).is_ok()
     });
     if configs.is_empty() {

@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::Exit;
+use crate::error::Interrupted;
 
 /// Cancels `stop` on SIGINT or SIGTERM. A second signal exits immediately. The handlers exist when this returns.
 pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
@@ -21,19 +22,6 @@ pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
         .boxed(),
     );
     Ok(())
-}
-
-/// The process was stopped before it began its work. A command that runs until it is stopped then exits with 0.
-#[derive(Debug, thiserror::Error)]
-#[error("interrupted; the work is not done")]
-pub(super) struct Interrupted;
-
-/// Runs a step of the start-up, or fails with [`Interrupted`] as soon as `stop` is cancelled.
-pub(super) async fn unless_stopped<T>(
-    stop: &CancellationToken,
-    step: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<T> {
-    stop.run_until_cancelled(step).await.ok_or(Interrupted)?
 }
 
 /// The result of a command that ends by itself. If it was [`Interrupted`], its work is not done.

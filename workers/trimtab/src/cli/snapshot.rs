@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use trimtab_events::internal::count;
 use trimtab_runtime::clock::Clock;
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
@@ -10,21 +11,21 @@ use trimtab_targets::hedwig::HedwigSnapshot;
 use trimtab_targets::pulsar::snapshot::{Snapshot, write};
 
 use super::args::SnapshotArgs;
-use super::text::count;
-use super::{Context, Exit, runtime};
+use super::{Context, Exit};
 use crate::config::{ProcessConfig, System};
+use crate::wiring;
 
 pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
     if config.system == System::Bookkeeper {
-        let (inventory, _) = runtime::ledger_inventory(&config).await?;
+        let (inventory, _) = wiring::ledger_inventory(&config).await?;
         let totals = bookkeeper::write_snapshot(&inventory, &args.out, Clock::system().now_ms()).await?;
         let (lines, operations) = (count(totals.lines, "line"), count(inventory.operations(), "metadata operation"));
         println!("{}: {lines}, {operations}", args.out.display());
         return Ok(Exit::Done);
     }
-    let live = runtime::connect_pulsar(&config, None).await?;
+    let live = wiring::connect_pulsar(&config, None).await?;
     let totals = write(&live.inventory, &args.scope.scope(), &args.out, Clock::system().now_ms()).await?;
     println!(
         "{}: {} in {}, {}, {}",
@@ -45,18 +46,18 @@ pub(crate) fn open_snapshot(
 ) -> anyhow::Result<(Arc<dyn Inventory>, Option<i64>)> {
     Ok(match config.system {
         System::Hedwig => {
-            let snapshot = HedwigSnapshot::open(file, runtime::hedwig_settings(config))?;
+            let snapshot = HedwigSnapshot::open(file, wiring::hedwig_settings(config))?;
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }
         System::Bookkeeper => {
-            let snapshot = LedgerSnapshot::open(file, runtime::ledger_options(config)?, now_ms)?
+            let snapshot = LedgerSnapshot::open(file, wiring::ledger_options(config)?, now_ms)?
                 .exclusive(config.bookkeeper.exclusive);
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }
         _ => {
-            let snapshot = Snapshot::open(file, runtime::pulsar_settings(config)?)?;
+            let snapshot = Snapshot::open(file, wiring::pulsar_settings(config)?)?;
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }

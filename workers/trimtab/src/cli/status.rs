@@ -17,9 +17,10 @@ use self::last_scan::TargetStatus;
 pub(super) use self::pipeline::{Patience, Pipeline};
 pub(super) use self::problems::{Kind, Problem};
 use super::args::{StatusArgs, use_context_as_bus};
-use super::process::{guarded_target, open_guard};
-use super::{Context, Exit, runtime};
+use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::process::{guarded_target, open_guard};
+use crate::wiring;
 
 /// The output of `status`. A part that could not be read is `None`, and `problems` has the cause.
 #[derive(Serialize)]
@@ -60,9 +61,9 @@ async fn read_report(
     sections: &[ProcessConfig],
     selected: &[String],
 ) -> anyhow::Result<Report> {
-    let backends = runtime::open_for_reading(config).await?;
+    let backends = wiring::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
-    let guard = open_guard(config, backends.store.clone(), runtime::StoreAccess::ReadOnly);
+    let guard = open_guard(config, backends.store.clone(), wiring::StoreAccess::ReadOnly);
     let (mut pipeline, scanned, stopped, mut found) = tokio::join!(
         Pipeline::read(&backends, Patience::Thorough),
         scans.scanned_targets(),
@@ -91,7 +92,7 @@ async fn read_report(
     let dead_letters = pipeline::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
     let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
-    Ok(Report { store: runtime::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
+    Ok(Report { store: wiring::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
 }
 
 async fn stopped_targets(scans: &Scans, selected: &[String]) -> Vec<Problem> {

@@ -22,12 +22,12 @@ use self::load::TopicLoad;
 use self::report::Report;
 use super::args::UndoArgs;
 use super::deployment::watch_start_up;
-use super::process::Process;
-use super::runtime::{ConnectedTarget, StoreAccess};
-use super::signals::unless_stopped;
 use super::text::other_cluster;
-use super::{Context, Exit, Usage, audit, runtime};
+use super::{Context, Exit, audit};
 use crate::config::ProcessConfig;
+use crate::error::{Usage, unless_stopped};
+use crate::process::Process;
+use crate::wiring::{self, ConnectedTarget, StoreAccess};
 
 /// What the audit log has about an action and its cluster.
 struct LastAction {
@@ -56,8 +56,8 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         println!("Nothing to undo: the action's status is {}.", outcome.status.name());
         return Ok(Exit::Done);
     }
-    let journal = runtime::open_audit_log(&config, "undo", Clock::system())?;
-    let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
+    let journal = wiring::open_audit_log(&config, "undo", Clock::system())?;
+    let live = unless_stopped(&context.stop, wiring::connect_target(&config, Some(journal.clone()))).await?;
     if let Some(cluster) = &cluster {
         let identity = live.inventory.identity().await?;
         if !is_recorded_cluster(live.inventory.as_ref(), &identity, cluster, &fingerprint).await? {
@@ -137,7 +137,7 @@ async fn check_compactions(
     deletion: &Outcome,
     cluster: Option<&str>,
 ) -> anyhow::Result<Option<(&'static str, String)>> {
-    let logged = compaction::collected_until(&runtime::audit_directory(config)?, cluster).map_err(anyhow::Error::from);
+    let logged = compaction::collected_until(&wiring::audit_directory(config)?, cluster).map_err(anyhow::Error::from);
     // Restoring metadata loses nothing, and there may be no time to repair a store first.
     let ends = [logged, read_collected_until(config, live).await].map(|end| {
         end.inspect_err(|e| eprintln!("warning: cannot tell whether `disk compact` ran since the deletion: {e}"))

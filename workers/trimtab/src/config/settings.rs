@@ -145,6 +145,11 @@ impl ProcessConfig {
         }
     }
 
+    /// Whether a scan makes brokers load topics, and so must wait for the guard of the protections as an action does.
+    pub(crate) fn wakes_namespaces(&self) -> bool {
+        self.system == System::Pulsar && self.pulsar.scan_calls_brokers()
+    }
+
     /// Applies `--nats`, if it is given.
     pub(crate) fn override_bus(&mut self, url: Option<&str>) {
         self.nats.url = url.map(Into::into).or(self.nats.url.take());

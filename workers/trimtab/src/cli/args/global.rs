@@ -7,8 +7,9 @@ use clap::{Args, ValueEnum};
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
 use crate::cli::selection::{names, only_target, target_named};
-use crate::cli::{Usage, broker_conf, warn_once};
-use crate::config::{ProcessConfig, System, client_conf};
+use crate::config::{ProcessConfig, System, broker_conf, client_conf};
+use crate::error::Usage;
+use crate::terminal::warn_once;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]

@@ -4,8 +4,8 @@ use clap::Args;
 use trimtab_runtime::values::parse_size;
 
 use super::heading::LIMITS;
-use crate::cli::Usage;
 use crate::config::ProcessConfig;
+use crate::error::Usage;
 
 /// The safety limits of one scan.
 #[derive(Debug, Default, Args)]

@@ -6,10 +6,10 @@ use clap::{Args, ValueEnum};
 
 use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
 use super::nats_connection;
-use crate::cli::Usage;
 use crate::cli::selection::names;
 use crate::config::types::{apply_flag, convert_all};
 use crate::config::{ProcessConfig, System};
+use crate::error::Usage;
 
 /// The kind of resource that a scan evaluates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

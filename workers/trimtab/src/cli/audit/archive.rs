@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
+use trimtab_events::internal::count;
 use trimtab_executor::retention::reason_to_keep;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, ArchiveReport, Record};
 
 use super::find_files;
 use crate::cli::args::{AuditArchiveArgs, AuditFile};
-use crate::cli::text::count;
-use crate::cli::{Context, Exit, Usage};
+use crate::cli::{Context, Exit};
 use crate::config::show_bytes;
+use crate::error::Usage;
 
 pub(super) fn archive(context: &Context, args: &AuditArchiveArgs) -> anyhow::Result<Exit> {
     if let Some(directory) = args.file.as_ref().filter(|file| file.is_dir()) {

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use trimtab_runtime::values::show_bytes;
 
 use super::print_step;
-use crate::cli::spawn::SpawnedServer;
+use crate::wiring::spawn::SpawnedServer;
 
 const STREAM: &str = "ORDERS";
 const ACTIVE: &str = "billing";

@@ -18,10 +18,10 @@ use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::print_step;
 use crate::cli::deployment::{Deployment, LocalWorkers};
-use crate::cli::process::Process;
-use crate::cli::runtime::{self, ConnectedTarget};
 use crate::cli::table;
 use crate::config::{ProcessConfig, RunMode};
+use crate::process::Process;
+use crate::wiring::{self, ConnectedTarget};
 
 /// The ZooKeeper tree of a Pulsar 4.2.4 test cluster.
 const METADATA: &[u8] = include_bytes!("pulsar-metadata.jsonl.gz");
@@ -94,7 +94,7 @@ fn unpack(directory: &Path) -> anyhow::Result<(ProcessConfig, ConnectedTarget)> 
     config.pulsar.topic_policies_file = Some(policies.into());
     // The test cluster was filled with expired data, so the default share would stop the scan.
     config.caps.max_share = 1.0;
-    let inventory = Arc::new(Snapshot::open(&metadata, runtime::pulsar_settings(&config)?)?);
+    let inventory = Arc::new(Snapshot::open(&metadata, wiring::pulsar_settings(&config)?)?);
     let live = ConnectedTarget {
         inventory,
         act: Arc::new(NoBrokers),

@@ -10,9 +10,9 @@ use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
 #[cfg(feature = "nats")]
-use crate::cli::runtime::targets::target_for;
-#[cfg(feature = "nats")]
 use crate::config::{ProcessConfig, System};
+#[cfg(feature = "nats")]
+use crate::wiring::systems::target_for;
 
 /// How long joining the bus continues after a signal. It can split the bus, which should not be left unfinished.
 #[cfg(feature = "nats")]
@@ -40,7 +40,7 @@ impl Deployment {
                 };
                 tokio::select! {
                     joined = nats.join(role, &names, registers) => joined?,
-                    () = abandoned => anyhow::bail!(crate::cli::signals::Interrupted),
+                    () = abandoned => anyhow::bail!(crate::error::Interrupted),
                 }
             }
         }

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use futures::future::OptionFuture;
 use trimtab_bus::Role;
 
+use super::credentials_check::CredentialsCheck;
 use super::{Deployment, ProcessStatus, Target};
-use crate::cli::credentials_check::CredentialsCheck;
 use crate::config::RunMode;
 use crate::http::Check;
 

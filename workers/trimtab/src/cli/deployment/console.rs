@@ -9,10 +9,9 @@ use trimtab_console::{ConsoleGroup, GroupParts, GroupTarget};
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
 
-use super::{Deployment, Target};
-use crate::cli::process::PlanSource;
-use crate::cli::runtime;
-use crate::cli::text::describe_error;
+use super::{Deployment, PlanSource, Target};
+use crate::error::describe_error;
+use crate::wiring;
 
 /// What the consoles of all targets share.
 #[derive(Clone)]
@@ -42,7 +41,7 @@ impl Deployment {
         let group = ConsoleGroup::start(GroupParts {
             targets: self.targets.iter().map(describe).collect(),
             folder: root.console_directory()?,
-            audit: runtime::audit_directory(&root.config)?,
+            audit: wiring::audit_directory(&root.config)?,
             access,
             clock: root.clock.clone(),
             stop: root.stop.clone(),

@@ -10,10 +10,10 @@ use trimtab_runtime::journal::Journal;
 use trimtab_state::internal::NameCheck;
 
 use super::{Deployment, ProcessKind, Target};
-use crate::cli::process::Process;
 use crate::config::RunMode;
 use crate::gauges::{GaugePoller, poll_disks, poll_stop};
 use crate::http::{self, Check, NameChecker, Served, TargetHooks};
+use crate::process::Process;
 
 /// Describes a process for its readiness checks, gauges, webhooks and micro service.
 #[derive(Clone)]

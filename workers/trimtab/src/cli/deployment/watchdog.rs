@@ -6,8 +6,8 @@ use futures::FutureExt;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cli::Exit;
-use crate::cli::process::Process;
-use crate::cli::signals::Interrupted;
+use crate::error::Interrupted;
+use crate::process::Process;
 
 /// The time for a step to end by itself. Joining the bus continues for up to 3 s.
 const GRACE: Duration = Duration::from_secs(4);

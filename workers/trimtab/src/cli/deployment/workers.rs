@@ -8,8 +8,8 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::{Deployment, ProcessKind, ProcessStatus, Started};
-use crate::cli::process::Process;
-use crate::cli::runtime::{self, ConnectedTarget};
+use crate::process::Process;
+use crate::wiring::{self, ConnectedTarget};
 
 /// What the workers of all targets share.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ impl LocalWorkers {
         for role in [Role::Scanner, Role::Decider, Role::Executor] {
             deployment.join_bus(role).await?;
         }
-        let journal = runtime::open_audit_log(&root.config, "executor", root.clock.clone())?;
+        let journal = wiring::open_audit_log(&root.config, "executor", root.clock.clone())?;
         let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
         let trust = |own: &Signer, more: &[String]| Trusted::new(more.iter().cloned().chain([own.public_key()]));
         let trusted_deciders = trust(&decider, &root.config.keys.trusted_deciders)?;

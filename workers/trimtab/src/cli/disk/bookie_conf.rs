@@ -6,8 +6,8 @@ use std::path::Path;
 use trimtab_disk::{SETTING_KEYS, settings_from};
 use trimtab_events::CompactionSettings;
 
-use crate::cli::Usage;
 use crate::config::read_properties;
+use crate::error::Usage;
 
 /// A bookie's configuration has one of these, and a broker's has none.
 const BOOKIE_KEYS: [&str; 4] = ["bookiePort", "ledgerDirectories", "journalDirectory", "journalDirectories"];

@@ -15,10 +15,11 @@ use trimtab_target_api::{Class, Inventory, Mode};
 use self::files::LocalFiles;
 use self::output::Output;
 use crate::cli::args::{BookieFiles, CompactArgs};
-use crate::cli::process::Process;
-use crate::cli::runtime::{self, StoreAccess};
-use crate::cli::{Context, Exit, Usage};
+use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring::{self, StoreAccess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -38,14 +39,14 @@ pub(super) async fn compact(context: &Context, args: CompactArgs) -> anyhow::Res
         gc_wait: config.bookkeeper.gc_wait,
         max_clock_skew: config.caps.max_clock_skew,
     };
-    if config.nats.url.is_none() && !runtime::audit_directory(&config)?.join("executor.jsonl").exists() {
+    if config.nats.url.is_none() && !wiring::audit_directory(&config)?.join("executor.jsonl").exists() {
         eprintln!(
             "warning: no executor has used this state directory, so recent orphan deletions are unknown, and a pass \
              ends their undo; if trimtab deletes orphans, give its --nats or wait for bookkeeper.gc_wait"
         );
     }
     let selection = select(&config, args.bookie, args.files)?;
-    let bookies = runtime::connect_bookies(&config).await?;
+    let bookies = wiring::connect_bookies(&config).await?;
     // A dry run writes too: it remembers full disks and damaged entry logs.
     let mut process = Process::open_store(config, StoreAccess::Shared).await?;
     let exit = run(context, &mut process, bookies, selection, options).await;
@@ -74,7 +75,7 @@ async fn run(
 ) -> anyhow::Result<Exit> {
     // This state belongs to the BookKeeper cluster, so it is not kept per Pulsar cluster as orphan deletions are.
     let store = process.backends.store.clone();
-    let (inventory, _) = runtime::ledger_inventory(&process.config).await?;
+    let (inventory, _) = wiring::ledger_inventory(&process.config).await?;
     process.select_cluster(inventory.as_ref(), options.mode == Mode::Apply).await?;
     let cluster = inventory.identity().await.ok();
     drop(inventory);
@@ -87,7 +88,7 @@ async fn run(
         store,
         activity: process.activity(),
         cluster,
-        audit_directory: runtime::audit_directory(&process.config)?,
+        audit_directory: wiring::audit_directory(&process.config)?,
         clock: process.clock.clone(),
         instance: process.instance.clone(),
     };

@@ -8,8 +8,8 @@ use trimtab_runtime::clock::Clock;
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Registration};
 use trimtab_targets::bookies::{BookieCluster, EntryLogUsage};
 
-use crate::cli::runtime::{CONCURRENT_BOOKIES, connect_bookies};
 use crate::config::ProcessConfig;
+use crate::wiring::{CONCURRENT_BOOKIES, connect_bookies};
 
 type Settings = BTreeMap<String, String>;
 

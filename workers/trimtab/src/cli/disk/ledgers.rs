@@ -17,10 +17,11 @@ use trimtab_targets::bookkeeper::{BookieIdentity, look_up_ledgers, look_up_ledge
 use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::measure::Options;
-use crate::cli::process::Process;
-use crate::cli::runtime::{self, StoreAccess};
-use crate::cli::{Usage, plan};
+use crate::cli::plan;
 use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring::{self, StoreAccess};
 
 /// Looks up every ledger on the bookie. `config` must select Pulsar's topics.
 pub(super) async fn look_up(
@@ -34,14 +35,14 @@ pub(super) async fn look_up(
     let plan = plan.map(|file| plan::read_plan(file).map(|document| (file, document.plan))).transpose()?;
     let (topics, taken_ms): (Arc<dyn Inventory>, _) = match snapshot {
         Some(file) => {
-            let snapshot = Snapshot::open(file, runtime::pulsar_settings(config)?)?;
+            let snapshot = Snapshot::open(file, wiring::pulsar_settings(config)?)?;
             snapshot.start_full_scan()?;
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }
         None => {
-            let journal = config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, "disk", clock.clone()));
-            (runtime::connect_target(config, journal.transpose()?).await?.inventory, None)
+            let journal = config.pulsar.ask_brokers.then(|| wiring::open_audit_log(config, "disk", clock.clone()));
+            (wiring::connect_target(config, journal.transpose()?).await?.inventory, None)
         }
     };
     if let Some((file, plan)) = &plan {
@@ -49,10 +50,10 @@ pub(super) async fn look_up(
     }
     let looked_up = match snapshot {
         Some(file) => {
-            let (options, exclusive) = (runtime::ledger_options(config)?, config.bookkeeper.exclusive);
+            let (options, exclusive) = (wiring::ledger_options(config)?, config.bookkeeper.exclusive);
             tokio::task::block_in_place(|| look_up_ledgers_in_snapshot(file, &options, exclusive, bookie, &mut table))
         }
-        None => look_up_ledgers(&runtime::ledger_inventory(config).await?.0, bookie, &mut table).await,
+        None => look_up_ledgers(&wiring::ledger_inventory(config).await?.0, bookie, &mut table).await,
     };
     // A BookKeeper cluster without Pulsar has no topics to evaluate.
     if looked_up.map_err(classify_error)? > 0 && !forecast_only {
@@ -113,7 +114,7 @@ async fn load_policy(config: &ProcessConfig, table: &mut LedgerTable) -> anyhow:
 
 /// Names the former topics of the ledgers that the audit log records as freed.
 fn name_deleted_ledgers(config: &ProcessConfig, table: &mut LedgerTable) {
-    let files = runtime::audit_directory(config).ok().and_then(|directory| journal::list_files(&directory).ok());
+    let files = wiring::audit_directory(config).ok().and_then(|directory| journal::list_files(&directory).ok());
     for file in files.unwrap_or_default() {
         let read = journal::read(&file, |record| {
             if record.kind == RecordKind::Outcome && record.body["target"] == config.target() {

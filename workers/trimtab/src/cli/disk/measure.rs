@@ -8,9 +8,9 @@ use trimtab_runtime::clock::Clock;
 
 use super::bookie_conf::read_settings;
 use super::ledgers;
-use crate::cli::Usage;
 use crate::cli::args::BookieFiles;
 use crate::config::{ProcessConfig, System};
+use crate::error::Usage;
 
 #[derive(Default)]
 pub(super) struct Options<'a> {

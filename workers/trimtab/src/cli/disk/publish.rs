@@ -5,12 +5,12 @@ use trimtab_events::{DiskReport, Event};
 use trimtab_runtime::clock::Clock;
 use trimtab_state::disks::Disks;
 
-use crate::cli::runtime::{self, StoreAccess};
 use crate::config::ProcessConfig;
+use crate::wiring::{self, StoreAccess};
 
 pub(super) async fn publish(config: &ProcessConfig, reports: &[DiskReport]) -> anyhow::Result<()> {
-    let instance = runtime::instance_name();
-    let backends = runtime::open_store_only(config, &instance, StoreAccess::Shared).await?;
+    let instance = wiring::instance_name();
+    let backends = wiring::open_store_only(config, &instance, StoreAccess::Shared).await?;
     let (disks, source) = (Disks::new(backends.store.clone()), format!("/trimtab/disk/{instance}"));
     for report in reports {
         let bookie = &report.bookie;

@@ -3,13 +3,14 @@
 //! These are warnings, because scans and trims work without a bookie's HTTP API and while it is read-only.
 
 use futures::stream::{self, StreamExt};
+use trimtab_events::internal::count;
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Registration};
 use trimtab_targets::Finding;
 use trimtab_targets::bookies::BookieClient;
 
-use crate::cli::runtime::{CONCURRENT_BOOKIES, connect_bookies};
-use crate::cli::text::{count, describe_error};
 use crate::config::ProcessConfig;
+use crate::error::describe_error;
+use crate::wiring::{CONCURRENT_BOOKIES, connect_bookies};
 
 const BOOKIES: &str = "bookies";
 const COMPACTION: &str = "bookie compaction";

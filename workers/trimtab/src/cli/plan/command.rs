@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 use trimtab_state::caps::Caps;
 
-use crate::cli::runtime;
 use crate::config::{ProcessConfig, System};
+use crate::wiring;
 
 /// Every option of this process that `apply` accepts too, without the credentials in URLs.
 pub(crate) struct ApplyCommand {
@@ -40,7 +40,7 @@ impl ApplyCommand {
                 words.push(format!("--{name}"));
                 if option.get_action().takes_values() {
                     words.push(if name == "nats" || value.contains("://") {
-                        runtime::without_credentials(&value)
+                        wiring::without_credentials(&value)
                     } else if given.try_get_one::<PathBuf>(id).is_ok() && !value.starts_with('~') {
                         directory.join(&*value).display().to_string()
                     } else {

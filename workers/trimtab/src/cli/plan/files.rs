@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use crate::cli::Usage;
+use crate::error::Usage;
 
 /// Inserts the target's name before the extension: `plan.json` becomes `plan.east.json`.
 pub(super) fn file_of(out: &Path, target: &str) -> Result<PathBuf, Usage> {

@@ -6,8 +6,8 @@ use trimtab_console::internal::PlanOrigin;
 use trimtab_events::PlanNotes;
 
 use super::command::ApplyCommand;
-use crate::cli::runtime;
 use crate::config::ProcessConfig;
+use crate::wiring;
 
 /// Adds what `apply` verifies before its first action. Only a plan that `is_saved` names a local directory.
 pub(super) fn record_origin(
@@ -20,7 +20,7 @@ pub(super) fn record_origin(
     if let Some(directory) = config.state_dir().ok().filter(|_| is_saved && !notes.nats_store) {
         notes.state_dir = Some(std::path::absolute(directory)?.display().to_string());
     }
-    if fingerprint.len() > 1 || runtime::unique_identity(config, fingerprint).is_none() {
+    if fingerprint.len() > 1 || wiring::unique_identity(config, fingerprint).is_none() {
         notes.fingerprint = fingerprint.to_vec();
     }
     Ok(())

@@ -61,7 +61,7 @@ fn print_only_plan(
 }
 
 fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -> anyhow::Result<()> {
-    if args.out.is_some() && args.snapshot.is_none() && crate::cli::planning::wakes_namespaces(config) {
+    if args.out.is_some() && args.snapshot.is_none() && config.wakes_namespaces() {
         println!("{}", describe_changes(std::slice::from_ref(config)));
     }
     match (&args.out, &args.snapshot) {

@@ -8,7 +8,7 @@ use trimtab_events::internal::FromJson;
 use trimtab_events::internal::input::{Cause, Input};
 use trimtab_events::{PLAN_FORMAT, PlanDocument, PlanItem};
 
-use crate::cli::Usage;
+use crate::error::Usage;
 
 /// Reads a plan from a file or a pipe. Invalid content is a usage error.
 pub(crate) fn read_plan(file: &Path) -> anyhow::Result<PlanDocument> {

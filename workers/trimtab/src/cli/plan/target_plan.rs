@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use trimtab_events::internal::count;
 use trimtab_events::{PlanDocument, Scope};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::journal::Journal;
@@ -14,11 +15,10 @@ use trimtab_targets::Inventory;
 use super::origin::record_origin;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{self, Findings, PlanSession, ScanRequest};
-use crate::cli::runtime::ConnectedTarget;
 use crate::cli::snapshot::open_snapshot;
-use crate::cli::text::count;
 use crate::cli::{Exit, table};
 use crate::config::ProcessConfig;
+use crate::wiring::ConnectedTarget;
 
 /// A live target or a snapshot.
 pub(super) struct PlanInput {

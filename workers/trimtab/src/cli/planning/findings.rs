@@ -1,5 +1,6 @@
 //! The result of planning one target, and the parts of it that `plan` and a dry run both print.
 
+use trimtab_events::internal::count;
 use trimtab_events::{Accounting, PlanNotes, ScanReport};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, PlanSummary};
@@ -8,7 +9,6 @@ use trimtab_state::internal::sufficient_caps;
 use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 use crate::cli::table::{self, Groups};
-use crate::cli::text::count;
 use crate::config::{ProcessConfig, System};
 
 /// The result of a scan, without its items.

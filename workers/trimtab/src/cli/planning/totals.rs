@@ -4,9 +4,9 @@ use serde::Serialize;
 use trimtab_events::Proposed;
 
 use super::Findings;
-use crate::cli::text::describe_error;
 use crate::cli::{Exit, table};
 use crate::config::{ProcessConfig, System};
+use crate::error::describe_error;
 
 /// The result of one target.
 pub(crate) struct TargetRow {

@@ -1,9 +1,10 @@
 //! Observes which shard a planner is reading.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, Replication, Scope};
 use trimtab_target_api::internal::loading::Loading;
@@ -42,12 +43,8 @@ impl TrackedInventory {
 
     pub(super) fn sample(&self) -> Sample {
         let operations = self.inner.operations().saturating_sub(self.earlier_operations);
-        let position = self.position();
+        let position = self.position.lock();
         Sample { finished_shards: position.finished, shards: position.shards, operations }
-    }
-
-    fn position(&self) -> MutexGuard<'_, Position> {
-        self.position.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -57,13 +54,13 @@ impl Inventory for TrackedInventory {
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Shard>>> {
         Box::pin(async move {
             let shards = self.inner.shards(scope).await?;
-            self.position().shards = shards.len() as u64;
+            self.position.lock().shards = shards.len() as u64;
             Ok(shards)
         })
     }
 
     fn scan<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
-        self.position().start(shard);
+        self.position.lock().start(shard);
         self.inner.scan(shard, scope, reads)
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use trimtab_events::internal::FromJson;
+use trimtab_events::internal::{FromJson, count};
 use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_events::{PlanItem, Scope};
 use trimtab_policy::internal::load::advice::{Advice, UnsecuredHolds};
@@ -15,10 +15,9 @@ use trimtab_target_api::internal::response_timeout;
 
 use crate::cli::Context;
 use crate::cli::planning::{PlanSession, ScanRequest, connect, open_evidence_log};
-use crate::cli::signals::unless_stopped;
 use crate::cli::table::{print_unsecured, printable};
-use crate::cli::text::{count, describe_error};
 use crate::config::{ProcessConfig, System};
+use crate::error::{describe_error, unless_stopped};
 
 /// A user waits for the result.
 const TIME_LIMIT: Duration = Duration::from_secs(15);

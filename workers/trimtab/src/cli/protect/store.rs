@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::Context as _;
+use trimtab_events::internal::count;
 use trimtab_events::internal::input::Input;
 use trimtab_events::names::Pattern;
 use trimtab_state::internal::{Backup, Guard, Imported};
@@ -11,12 +12,12 @@ use trimtab_state::internal::{Backup, Guard, Imported};
 use super::warn_if_blocked;
 use crate::cli::args::{ProtectArgs, ProtectStoreArgs};
 use crate::cli::deployment::Deployment;
-use crate::cli::process::guarded_target;
-use crate::cli::runtime::targets::SYSTEMS;
-use crate::cli::runtime::{self, StoreAccess};
 use crate::cli::table::printable;
-use crate::cli::text::{count, describe_error};
-use crate::cli::{Context, Exit, Usage};
+use crate::cli::{Context, Exit};
+use crate::error::{Usage, describe_error};
+use crate::process::guarded_target;
+use crate::wiring::systems::SYSTEMS;
+use crate::wiring::{self, StoreAccess};
 
 pub(crate) async fn protect_store(
     context: &Context,
@@ -50,7 +51,7 @@ fn read_backup(file: &Path) -> Result<Backup, Usage> {
 }
 
 async fn export(context: &Context, deployment: &Deployment, file: &Path) -> anyhow::Result<Exit> {
-    let (guard, store) = (&deployment.root.guard, runtime::describe_store(&deployment.root.config)?);
+    let (guard, store) = (&deployment.root.guard, wiring::describe_store(&deployment.root.config)?);
     let backup = guard.export().await.context("nothing was exported")?;
     let text = || serde_json::to_string_pretty(&backup).map(|text| text + "\n");
     if file == "-" || file == "/dev/stdout" {
@@ -83,7 +84,7 @@ async fn check_replacement(guard: &Guard, file: &Path, new: &Backup, store: &str
 
 async fn import(context: &Context, deployment: &Deployment, backup: &Backup, by: &str) -> anyhow::Result<Exit> {
     let root = &deployment.root;
-    let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
+    let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
     let result = root.guard.import(backup, by, &journal).await.context("the import is incomplete; repeat it")?;
     // Release 0.1.0 stored such names, so a backup can have them.
     for error in backup.protections.iter().filter_map(|one| Pattern::parse_strict(&one.subject).err()) {
@@ -94,7 +95,7 @@ async fn import(context: &Context, deployment: &Deployment, backup: &Backup, by:
     } else {
         let Imported { imported, present, expired } = result;
         println!("Imported {} ({present} already stored, {expired} expired).", count(imported as u64, "protection"));
-        println!("Store: {}", runtime::describe_store(&root.config)?);
+        println!("Store: {}", wiring::describe_store(&root.config)?);
     }
     Ok(if warn_if_blocked(deployment).await { Exit::Partial } else { Exit::Done })
 }
@@ -110,7 +111,7 @@ async fn accept(context: &Context, deployment: &Deployment, by: &str) -> anyhow:
             guards.push(root.guard.for_target(guarded_target(&config)));
         }
     }
-    let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
+    let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
     let result = root.guard.accept(&guards, by, &journal).await?;
     if context.json() {
         println!("{}", serde_json::to_string(&result)?);
@@ -120,7 +121,7 @@ async fn accept(context: &Context, deployment: &Deployment, by: &str) -> anyhow:
             list.iter().for_each(|one| println!("{state}: {} (target {})", printable(&one.subject), one.target));
         }
         println!("Accepted the store. Actions resume with the protections in `trimtab protect --list`.");
-        println!("Store: {}", runtime::describe_store(&root.config)?);
+        println!("Store: {}", wiring::describe_store(&root.config)?);
     }
     Ok(if warn_if_blocked(deployment).await { Exit::Partial } else { Exit::Done })
 }

@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use trimtab_recovery::{CutPolicy, Options, Properties, Settings};
 use trimtab_runtime::values::{Unit, parse_count};
 
-use crate::cli::Usage;
 use crate::cli::args::RecoverArgs;
+use crate::error::Usage;
 
 /// Returns the options and the time limit. Flags override the broker's properties, which override the defaults.
 pub(super) fn resolve_options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
+use trimtab_events::internal::count;
 use trimtab_recovery::{DirProgress, DirReport, DirState, Outcome, PartitionState, RunReport};
-
-use crate::cli::text::count;
 
 /// How often a plain progress line is written if standard error is not a terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ impl ProgressDisplay {
     }
 
     pub(super) fn show(&self, progress: &[DirProgress]) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         match &self.bars {
             Some(bars) => {
                 for dir in progress {
@@ -60,7 +59,7 @@ impl ProgressDisplay {
     }
 
     pub(super) fn finish(&self) {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         for bar in state.bars.values() {
             bar.finish_and_clear();
         }

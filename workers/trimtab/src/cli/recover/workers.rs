@@ -14,10 +14,10 @@ use trimtab_runtime::worker::source;
 use trimtab_target_api::internal::response_timeout;
 
 use crate::cli::args::{RecoverArgs, SharedArgs};
-use crate::cli::runtime::{self, Backends};
-use crate::cli::text::describe_error;
-use crate::cli::{Context, Usage, roles};
+use crate::cli::{Context, roles};
 use crate::config::types::apply_flag;
+use crate::error::{Usage, describe_error};
+use crate::wiring::{self, Backends};
 
 /// After this time, recovery continues without NATS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -70,9 +70,9 @@ impl Workers {
                 return Ok(None);
             }
         };
-        let instance = runtime::instance_name();
+        let instance = wiring::instance_name();
         let connected =
-            tokio::time::timeout(response_timeout(CONNECT_TIMEOUT), runtime::open_backends(&config, &instance)).await;
+            tokio::time::timeout(response_timeout(CONNECT_TIMEOUT), wiring::open_backends(&config, &instance)).await;
         match connected {
             Ok(Ok(backends)) => Ok(Some(Workers { backends, lanes, trusted, signer, instance })),
             Ok(Err(error)) if error.downcast_ref::<Usage>().is_some() => Err(error),

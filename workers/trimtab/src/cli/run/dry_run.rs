@@ -12,10 +12,10 @@ use trimtab_runtime::journal::Journal;
 use super::{WithStorage, interrupted_exit, with_notes};
 use crate::cli::deployment::watch_start_up;
 use crate::cli::planning::{self, Findings, PlanSession, ScanRequest, TargetRow, Total};
-use crate::cli::runtime::ConnectedTarget;
-use crate::cli::signals::unless_stopped;
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::unless_stopped;
+use crate::wiring::ConnectedTarget;
 
 /// A target and its schedule.
 struct Scheduled<'a> {

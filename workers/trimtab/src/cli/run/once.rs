@@ -1,6 +1,7 @@
 //! `run --apply` without an interval: one scan of each target, and its result.
 
 use trimtab_bus::Role;
+use trimtab_events::internal::count;
 use trimtab_events::{Scope, StorageTotals};
 use trimtab_scanner::once::{RunResult, RunStatus};
 use trimtab_state::internal::Stops;
@@ -8,12 +9,12 @@ use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::{WithStorage, with_notes};
 use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
-use crate::cli::process::Process;
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
-use crate::cli::text::{count, describe_error};
-use crate::cli::{Context, Exit, describe_exceeded_limit, is_usage_error, table};
+use crate::cli::{Context, Exit, describe_exceeded_limit, table};
 use crate::config::System;
+use crate::error::{describe_error, is_usage_error};
+use crate::process::Process;
 
 /// Scans the targets concurrently, waits for their actions, and prints the result of each as it ends.
 pub(super) async fn run_once(

@@ -4,10 +4,10 @@ use tracing::warn;
 use trimtab_events::Scope;
 
 use super::once::run_once;
-use crate::cli::deployment::{ConsoleOptions, Deployment, LocalWorkers, ProcessKind};
-use crate::cli::process::PlanSource;
-use crate::cli::{Context, Exit, runtime};
+use crate::cli::deployment::{ConsoleOptions, Deployment, LocalWorkers, PlanSource, ProcessKind};
+use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::wiring;
 
 /// Runs the workers until they are stopped or, unless `repeats`, for one scan.
 pub(super) async fn run_workers(
@@ -16,7 +16,7 @@ pub(super) async fn run_workers(
     scope: Scope,
     repeats: bool,
 ) -> anyhow::Result<Exit> {
-    let instance = runtime::instance_name();
+    let instance = wiring::instance_name();
     let start = async |deployment: &mut Deployment| start(context, deployment, &scope, repeats).await;
     if repeats {
         let start =

@@ -7,12 +7,12 @@ use futures::future::{Either, select};
 use trimtab_events::{Scope, Trigger};
 use trimtab_state::scans::Gate;
 
-use crate::cli::process::Process;
 use crate::cli::progress::show_stored_during;
 use crate::cli::run::with_notes;
 use crate::cli::status::{Kind, Patience, Pipeline, problems_of_target};
-use crate::cli::{Context, Exit, print_warnings, table};
+use crate::cli::{Context, Exit, table};
 use crate::config::System;
+use crate::process::Process;
 
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();
@@ -47,8 +47,8 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
         warnings.iter_mut().for_each(|warning| *warning = format!("target {name}: {warning}"));
     }
     warnings.extend(misconfigured.into_iter().map(|problem| problem.message));
-    print_warnings(&warnings);
-    print_warnings(&Vec::from_iter(delays.into_iter().map(|problem| problem.message)));
+    warnings.iter().for_each(crate::terminal::warn);
+    delays.into_iter().for_each(|problem| crate::terminal::warn(problem.message));
     let summary = process.scans.summary(target, scan).await?;
     let result = TargetGate { target: name, gate: &gate };
     let json = with_notes(&result, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;

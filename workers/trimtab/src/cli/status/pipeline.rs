@@ -6,7 +6,7 @@ use serde::Serialize;
 use trimtab_bus::Role;
 
 use super::problems::Problem;
-use crate::cli::runtime::Backends;
+use crate::wiring::Backends;
 
 /// Each part is `None` without a bus, or if it could not be read.
 #[derive(Default, Serialize)]
@@ -196,7 +196,7 @@ pub(super) async fn count_dead_letters(backends: &Backends, problems: &mut Vec<P
         let stats = nats.dead_letter_stats().await;
         let dead = stats.map_err(|why| problems.push(Problem::unknown("the number of dead letters", why))).ok()?.dead;
         if dead > 0 {
-            let letters = crate::cli::text::count(dead, "dead letter");
+            let letters = trimtab_events::internal::count(dead, "dead letter");
             let message = format!("the bus has {letters}; see the causes with `trimtab dead list`");
             problems.push(Problem::new(super::Kind::DeadLetters, None, &message));
         }

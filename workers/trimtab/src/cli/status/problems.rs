@@ -5,10 +5,10 @@ use std::fmt::Display;
 
 use serde::Serialize;
 use trimtab_bus::Role;
+use trimtab_events::internal::count;
 
 use super::pipeline::{Keys, Pipeline, Worker};
 use crate::cli::table::printable;
-use crate::cli::text::count;
 
 /// The code of a problem in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -1,9 +1,9 @@
 //! Prints where the scanned bytes are.
 
 use trimtab_events::Accounting;
+use trimtab_events::internal::count;
 
 use super::{printable, size};
-use crate::cli::text::count;
 use crate::config::System;
 
 pub(crate) fn print_accounting(all: &Accounting, system: System) {

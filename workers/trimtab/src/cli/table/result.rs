@@ -1,9 +1,9 @@
 //! The first line of a plan or dry run, which states its result.
 
+use trimtab_events::internal::count;
 use trimtab_events::{Proposed, ScanReport, Verdict};
 
 use super::terms;
-use crate::cli::text::count;
 use crate::config::System;
 
 /// The number of proposed actions and what they would free.

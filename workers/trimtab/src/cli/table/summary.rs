@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use trimtab_events::internal::count;
 use trimtab_events::{Kept, ScanReport, SurveyReport};
 use trimtab_state::scans::Tally;
 
 use super::{describe_freed, terms};
-use crate::cli::text::count;
 use crate::config::System;
 
 /// The number of scanned resources by verdict.

@@ -1,9 +1,9 @@
 //! Describes amounts and resources in the terms of each system.
 
 use trimtab_events::Verdict;
+use trimtab_events::internal::count;
 use trimtab_events::names::Naming;
 
-use crate::cli::text::count;
 use crate::config::{System, show_bytes};
 
 /// Shown once for a plan with a JetStream purge.

@@ -11,9 +11,9 @@ use trimtab_policy::internal::load::describe_effects;
 use trimtab_state::internal::wakes::Access;
 use trimtab_targets::Skipped;
 
-use crate::cli::process::Process;
-use crate::cli::runtime::{ConnectedTarget, StoreAccess};
 use crate::config::ProcessConfig;
+use crate::process::Process;
+use crate::wiring::{ConnectedTarget, StoreAccess};
 
 pub(super) struct TopicLoad {
     process: Process,

@@ -9,11 +9,10 @@ use trimtab_events::{DiskReport, LedgerDirectory};
 use trimtab_executor::compaction::LedgerFiles;
 use trimtab_target_api::{Class, Result, TargetError};
 
-use crate::cli::Usage;
 use crate::cli::args::BookieFiles;
 use crate::cli::disk::measure::{Options, measure};
-use crate::cli::text::describe_error;
 use crate::config::ProcessConfig;
+use crate::error::{Usage, describe_error};
 
 pub(super) struct LocalFiles {
     config: ProcessConfig,

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
+use trimtab_events::internal::count;
 use trimtab_executor::compaction::{Step, StepReport, StepStatus};
 use trimtab_target_api::Mode;
 
 use crate::cli::Exit;
 use crate::cli::table::{printable, size};
-use crate::cli::text::count;
 
 pub(super) struct Output {
     json: bool,

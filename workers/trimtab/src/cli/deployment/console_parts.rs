@@ -1,4 +1,4 @@
-//! Starts the web console of a process.
+//! Builds the console of one target.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,11 +11,13 @@ use trimtab_recovery_worker::{FOLDER, ProgressStore};
 use trimtab_runtime::sign::Trusted;
 use trimtab_targets::Inventory;
 
-use super::Process;
-use crate::cli::deployment::{ConsoleOptions, Started};
+use super::{ConsoleOptions, Started};
 use crate::cli::plan::ConsoleOrigin;
-use crate::cli::{Usage, roles, runtime};
+use crate::cli::roles;
 use crate::config::RunMode;
+use crate::error::Usage;
+use crate::process::Process;
+use crate::wiring;
 
 /// The source of a console's plans.
 #[derive(Clone)]
@@ -116,7 +118,7 @@ impl Started {
             now_ms,
             every,
             folder: process.console_directory()?,
-            audit: runtime::audit_directory(&process.config)?,
+            audit: wiring::audit_directory(&process.config)?,
             scans: process.scans.clone(),
             activity: process.activity(),
             recoveries: match process.config.nats.url {

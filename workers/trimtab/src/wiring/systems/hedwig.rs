@@ -16,10 +16,10 @@ use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubClient, HubOp
 use trimtab_targets::snapshot::Contents;
 
 use super::{ConnectedTarget, Target};
-use crate::cli::Usage;
-use crate::cli::runtime::metadata;
-use crate::cli::runtime::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
 use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::wiring::metadata;
+use crate::wiring::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
 
 pub(super) struct HedwigTarget;
 

@@ -1,9 +1,10 @@
 //! The readiness check for the target's credentials.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_targets::{Act, Class};
@@ -39,13 +40,13 @@ impl CredentialsCheck {
             );
             let _ = tokio::time::timeout(response_timeout(WAIT), finished).await;
         }
-        self.result.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.result.lock().clone()
     }
 
     async fn probe(&self) {
         match self.act.check_credentials().await {
             Err(e) if e.class() != Class::Refused => {}
-            result => *self.result.lock().unwrap_or_else(PoisonError::into_inner) = result.map_err(|e| e.to_string()),
+            result => *self.result.lock() = result.map_err(|e| e.to_string()),
         }
     }
 }

@@ -23,12 +23,12 @@ use trimtab_targets::{Inventory, RateLimiter};
 
 use self::broker_queries::BrokerQueries;
 use super::{ConnectedTarget, Target};
-use crate::cli::runtime::metadata;
-use crate::cli::runtime::prompt::{
+use crate::config::{ProcessConfig, System, broker_conf, is_web_address};
+use crate::error::Usage;
+use crate::wiring::metadata;
+use crate::wiring::prompt::{
     Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
 };
-use crate::cli::{Usage, broker_conf};
-use crate::config::{ProcessConfig, System, is_web_address};
 
 pub(super) struct PulsarTarget;
 

@@ -11,9 +11,9 @@ use trimtab_targets::jetstream::{
     Account, ActionTimings, Connector, JetStreamAct, JetStreamInventory, MaxAgeLookup, NatsConnection,
 };
 
-use crate::cli::Usage;
-use crate::cli::runtime::{ConnectedTarget, instance_name, metadata, nats_login};
 use crate::config::{AccountSettings, ProcessConfig};
+use crate::error::Usage;
+use crate::wiring::{ConnectedTarget, instance_name, metadata, nats_login};
 
 /// Connects to all configured accounts.
 pub(super) async fn connect_accounts(config: &ProcessConfig) -> anyhow::Result<ConnectedTarget> {

@@ -12,9 +12,9 @@ use trimtab_targets::snapshot::Contents;
 
 use super::pulsar::PulsarTarget;
 use super::{ConnectedTarget, Target};
-use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
-use crate::cli::runtime::prompt::Prompter;
 use crate::config::{ProcessConfig, System};
+use crate::wiring::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
+use crate::wiring::prompt::Prompter;
 
 /// Uses the address, the names and the `[pulsar]` section of the Pulsar cluster.
 pub(super) struct BookkeeperTarget;

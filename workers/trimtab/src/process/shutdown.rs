@@ -1,6 +1,6 @@
 //! Stops a process gracefully.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -42,11 +42,11 @@ impl Process {
     }
 
     pub(super) fn release_at_shutdown(&self, namespaces: Arc<Namespaces>) {
-        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner).push(namespaces);
+        self.namespaces.lock().push(namespaces);
     }
 
     async fn release_namespaces(&self) {
-        let all = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = self.namespaces.lock().clone();
         futures::future::join_all(all.iter().map(|namespaces| namespaces.release())).boxed().await;
     }
 
@@ -66,7 +66,7 @@ impl Process {
             self.quota_tasks.close();
             self.quota_tasks.wait().await;
             // Makes the fetched but unstarted events available to other processes immediately.
-            let buses = self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let buses = self.target_buses.lock().clone();
             futures::future::join_all(buses.iter().chain([&self.backends.bus]).map(|bus| bus.close())).await;
             #[cfg(feature = "nats")]
             if let Some(nats) = &self.backends.nats

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use trimtab_bus::{Credentials, NatsOptions, NatsSettings, Tls};
 use trimtab_events::secret::{Secret, SecretUrl};
 
-use crate::cli::Usage;
 use crate::config::nats_access::{Access, Login, check_domain};
 use crate::config::types::convert;
 use crate::config::{AccountSettings, ProcessConfig, System, secret};
+use crate::error::Usage;
 
 /// The connection to one account of the target.
 pub(super) fn target(config: &ProcessConfig, url: &str, account: &AccountSettings) -> anyhow::Result<NatsSettings> {

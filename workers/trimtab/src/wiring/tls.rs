@@ -5,8 +5,8 @@ use std::path::Path;
 use trimtab_events::internal::input::Input;
 use trimtab_targets::pulsar::wire::TlsOptions;
 
-use crate::cli::Usage;
 use crate::config::types::InputPath;
+use crate::error::Usage;
 
 pub(super) fn read_authorities(file: Option<&Path>) -> anyhow::Result<TlsOptions> {
     let Some(file) = file else { return Ok(TlsOptions::default()) };

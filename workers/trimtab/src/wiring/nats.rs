@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use trimtab_bus::{InProcess, JetStream, KvStore, NatsSettings};
 
+use super::spawn::{SpawnedServer, running_url};
 use super::{Backends, StoreAccess, bus_options, nats_login};
-use crate::cli::spawn::{SpawnedServer, running_url};
 use crate::config::ProcessConfig;
 
 /// The address to connect to, and the server if this process had to start one.

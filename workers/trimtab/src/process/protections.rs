@@ -14,12 +14,12 @@ use trimtab_state::internal::{Blocked, Guard, GuardedTarget, NameCheck, Remember
 use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
-use crate::cli::runtime::targets::target_for;
-use crate::cli::runtime::{self, StoreAccess};
-use crate::cli::text::describe_error;
 use crate::config::client_conf::split_hosts;
 use crate::config::{ProcessConfig, System};
+use crate::error::describe_error;
 use crate::http::Check;
+use crate::wiring::systems::target_for;
+use crate::wiring::{self, StoreAccess};
 
 /// How long a single run waits for protections that cannot be read. Long enough for a restart of the store.
 const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,9 +27,9 @@ const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The guard of the configured target on `store`.
 pub(crate) fn open_guard(config: &ProcessConfig, store: Arc<dyn Store>, access: StoreAccess) -> Arc<Guard> {
     // The location of an embedded store omits the path, so that a state directory can be moved.
-    let url = config.nats.url.as_deref().map(runtime::without_credentials).unwrap_or_default();
+    let url = config.nats.url.as_deref().map(wiring::without_credentials).unwrap_or_default();
     let location = format!("{url} {}", config.nats.domain.as_deref().unwrap_or_default());
-    let description = runtime::describe_store(config).unwrap_or_else(|_| "the store".to_owned());
+    let description = wiring::describe_store(config).unwrap_or_else(|_| "the store".to_owned());
     let creates = access != StoreAccess::ReadOnly;
     Guard::new(
         RememberedStore::new(store, &location, description, config.state_dir().ok(), creates),
@@ -51,7 +51,7 @@ fn addresses(config: &ProcessConfig) -> BTreeSet<String> {
         }
         System::JetStream => (config.jetstream.url.as_deref(), config.jetstream.domain.clone().unwrap_or_default()),
     };
-    let Some(address) = address.map(runtime::without_credentials) else { return BTreeSet::new() };
+    let Some(address) = address.map(wiring::without_credentials) else { return BTreeSet::new() };
     let servers = match config.system {
         System::JetStream => address.split(',').map(|url| url.trim().to_owned()).collect(),
         System::Pulsar | System::Bookkeeper | System::Hedwig => split_hosts(&address).unwrap_or(vec![address]),
@@ -60,13 +60,8 @@ fn addresses(config: &ProcessConfig) -> BTreeSet<String> {
 }
 
 impl Process {
-    /// Whether a scan makes brokers load topics, and so must wait for the guard as an action does.
-    pub(super) fn scan_loads_topics(&self) -> bool {
-        crate::cli::planning::wakes_namespaces(&self.config)
-    }
-
     pub(super) fn store_for_scans(&self) -> Arc<dyn Store> {
-        self.guard.store_for_scans(self.backends.store.clone(), self.scan_loads_topics())
+        self.guard.store_for_scans(self.backends.store.clone(), self.config.wakes_namespaces())
     }
 
     /// Pauses `worker` while the guard blocks. Needs [`Process::watch_protections`].
@@ -109,7 +104,7 @@ impl Process {
                 target_for(config.system).is_configured(&config),
                 "no address is configured; give one with --config FILE"
             );
-            let inventory = runtime::connect_target(&config, None).await?.inventory;
+            let inventory = wiring::connect_target(&config, None).await?.inventory;
             // If this fails, the protection stays bound to the address, and the next executor adds the fingerprint.
             if let Ok(fingerprint) = inventory.fingerprint().await {
                 let _ = self.guard.bind(&fingerprint).await;

@@ -8,7 +8,7 @@ use tracing::warn;
 use trimtab_state::quota::{Limited, Paced, Quota};
 
 use super::Process;
-use crate::cli::runtime::{self, ConnectedTarget};
+use crate::wiring::{self, ConnectedTarget};
 
 /// How long a command waits for the store to renew its rate limit quota. Long enough for a NATS leader election.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(20);
@@ -59,7 +59,7 @@ impl Process {
         tokio::select! {
             result = work => Ok(result),
             () = expired => {
-                let store = runtime::describe_store(&self.config)?;
+                let store = wiring::describe_store(&self.config)?;
                 anyhow::bail!("{store} stopped renewing the rate limit quota; restore the store and repeat the command")
             }
         }

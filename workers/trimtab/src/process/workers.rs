@@ -22,8 +22,8 @@ use trimtab_scanner::{Scanner, ScannerParts};
 use trimtab_state::quota::QuotaWorker;
 
 use super::Process;
-use crate::cli::runtime::{self, ConnectedTarget};
 use crate::config::{ConfigError, secret};
+use crate::wiring::{self, ConnectedTarget};
 
 /// The number of pages that a decider handles concurrently. It mostly waits for the bus.
 const DECIDER_CONCURRENCY: usize = 16;
@@ -65,7 +65,7 @@ impl Process {
         let every = if self.config.follow.enabled { Some(self.config.follow_every()) } else { self.config.every };
         self.metrics.set_scan_interval(every);
         let mut scanner: Arc<dyn worker::Worker> = Arc::new(Scanner::new(parts));
-        if self.scan_loads_topics() {
+        if self.config.wakes_namespaces() {
             scanner = self.guarded(scanner);
             self.watch_protections(false);
         }
@@ -154,7 +154,7 @@ impl Process {
             clock: self.clock.clone(),
             instance: self.instance.clone(),
         };
-        let executor = Executor::for_cluster(parts, runtime::unique_identity(&self.config, &self.fingerprint))?;
+        let executor = Executor::for_cluster(parts, wiring::unique_identity(&self.config, &self.fingerprint))?;
         let executor = with_fingerprint(executor, &self.fingerprint);
         self.release_at_shutdown(namespaces_of(&executor));
         let closed = executor.close_open_intents(out).await?;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use trimtab_targets::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
 
-use crate::config::{ConfigError, ProcessConfig, read_properties};
+use super::{ConfigError, ProcessConfig, read_properties};
+use crate::terminal::warn_once;
 
 /// Each configuration key with the broker settings that supply it, in order of precedence.
 const KEYS: [(&str, &[&str]); 12] = [
@@ -52,7 +53,7 @@ pub(crate) fn apply(config: &mut ProcessConfig, path: &Path) -> Result<(), Confi
             warnings.push(format!("{place} is ignored, because {key} is set to another value; remove {key} to use it"));
         }
     }
-    super::warn_once(warnings);
+    warn_once(warnings);
     Ok(())
 }
 

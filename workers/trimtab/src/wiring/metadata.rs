@@ -9,8 +9,8 @@ use trimtab_targets::address::StoreAddress;
 use trimtab_targets::stores::Stores;
 use trimtab_targets::{Connection, RateLimiter, Tls, Zk, ZkOptions};
 
-use crate::cli::Usage;
 use crate::config::{ProcessConfig, ZkAccess, secret};
+use crate::error::Usage;
 
 /// The rate limiter that all stores of a target share.
 pub(super) fn rate_limiter(config: &ProcessConfig) -> anyhow::Result<Arc<RateLimiter>> {

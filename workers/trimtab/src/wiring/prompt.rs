@@ -8,7 +8,7 @@ use trimtab_events::internal::input::Input;
 use trimtab_events::secret::SecretUrl;
 use trimtab_targets::Connection;
 
-use crate::cli::Usage;
+use crate::error::Usage;
 
 /// The number of attempts per question on a terminal. Piped input gets one.
 const MAX_ATTEMPTS: usize = 5;

@@ -34,7 +34,7 @@ wait "$server"
 "#;
 
 /// A private server, which stops when this is dropped.
-pub(super) struct SpawnedServer {
+pub(crate) struct SpawnedServer {
     shell: Child,
     /// The server runs as long as this pipe is open.
     pipe: Option<ChildStdin>,
@@ -46,12 +46,12 @@ impl SpawnedServer {
     ///
     /// # Errors
     /// If `nats-server` is not installed, another process uses the directory, or the server does not start.
-    pub(super) async fn start(directory: &Path) -> anyhow::Result<SpawnedServer> {
+    pub(crate) async fn start(directory: &Path) -> anyhow::Result<SpawnedServer> {
         SpawnedServer::start_with(directory, ", sync_interval: always").await
     }
 
     /// Starts a server with stock settings, for data that need not survive a power loss.
-    pub(super) async fn start_temporary(directory: &Path) -> anyhow::Result<SpawnedServer> {
+    pub(crate) async fn start_temporary(directory: &Path) -> anyhow::Result<SpawnedServer> {
         SpawnedServer::start_with(directory, "").await
     }
 
@@ -105,13 +105,13 @@ impl SpawnedServer {
     }
 
     /// The server's client address.
-    pub(super) fn url(&self) -> &str {
+    pub(crate) fn url(&self) -> &str {
         &self.url
     }
 }
 
 /// The address of the server that another process runs in this directory, if any.
-pub(super) fn running_url(directory: &Path) -> Option<String> {
+pub(crate) fn running_url(directory: &Path) -> Option<String> {
     File::open(directory.join("lock")).ok()?.try_lock().err()?;
     read_url(&directory.join("ports"))
 }

@@ -11,8 +11,9 @@ use trimtab_events::names::Pattern;
 use trimtab_state::activity::Activity;
 
 use super::Process;
-use crate::cli::{Usage, runtime};
 use crate::config::default_state_dir;
+use crate::error::Usage;
+use crate::wiring;
 
 impl Process {
     /// The names of the unexpired protections that an embedded store has and this process's store lacks.
@@ -30,13 +31,13 @@ impl Process {
 
     /// Refuses to act if a state directory has an unexpired protection that this process's store lacks.
     pub(crate) async fn require_protections_of(&self, directory: &Path) -> anyhow::Result<()> {
-        let file = directory.join(runtime::STORE_FILE);
+        let file = directory.join(wiring::STORE_FILE);
         let Some(missing) = self.protected_only_in(&file).await?.into_iter().next() else { return Ok(()) };
         anyhow::bail!(Usage(format!(
             "{missing:?} is protected in {}, but this command uses {}; use the same store, or copy the protections \
              with `trimtab protect --export` and `--import`",
             file.display(),
-            runtime::describe_store(&self.config)?
+            wiring::describe_store(&self.config)?
         )))
     }
 
@@ -47,7 +48,7 @@ impl Process {
         let Some(directory) = default_state_dir().ok().filter(|default| own.as_ref() != Some(default)) else {
             return Vec::new();
         };
-        let (file, shown) = (directory.join(runtime::STORE_FILE), directory.display());
+        let (file, shown) = (directory.join(wiring::STORE_FILE), directory.display());
         let mut names = self.protected_only_in(&file).await.unwrap_or_else(|e| {
             warn!("cannot check {shown} for protections that were stored without --config: {e:#}; repair or remove it");
             Vec::new()

@@ -6,8 +6,8 @@ use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
 
 use super::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use super::tls::read_certificates;
-use crate::cli::Usage;
 use crate::config::{ProcessConfig, System};
+use crate::error::Usage;
 
 /// The number of bookies that a read-only command queries concurrently.
 pub(crate) const CONCURRENT_BOOKIES: usize = 8;

@@ -13,9 +13,9 @@ use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_targets::snapshot::Contents;
 
 use super::{ConnectedTarget, Target};
-use crate::cli::runtime::is_server_too_old;
-use crate::cli::runtime::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
 use crate::config::ProcessConfig;
+use crate::wiring::is_server_too_old;
+use crate::wiring::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
 
 pub(super) struct JetStreamTarget;
 
@@ -36,7 +36,7 @@ impl Target for JetStreamTarget {
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         let why = "this build has no NATS support; rebuild with the feature nats";
-        futures::future::err(crate::cli::Usage(why.to_owned()).into()).boxed()
+        futures::future::err(crate::error::Usage(why.to_owned()).into()).boxed()
     }
 
     #[cfg(feature = "nats")]

@@ -7,11 +7,11 @@ use trimtab_events::secret::SecretUrl;
 use trimtab_targets::pulsar::auth::{Credentials, OAuth2Options, Secret};
 use trimtab_targets::pulsar::{Admin, AdminOptions, Binary, BinaryOptions};
 
-use crate::cli::Usage;
-use crate::cli::runtime::tls::{read_authorities, read_certificates};
 use crate::config::client_conf::split_hosts;
 use crate::config::types::{convert, convert_all};
 use crate::config::{ProcessConfig, secret};
+use crate::error::Usage;
+use crate::wiring::tls::{read_authorities, read_certificates};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
 pub(super) fn build_clients(config: &ProcessConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {

@@ -6,8 +6,10 @@ mod metadata;
 mod nats;
 #[cfg(feature = "nats")]
 mod nats_login;
-pub(super) mod prompt;
-pub(super) mod targets;
+pub(crate) mod prompt;
+#[cfg(feature = "nats")]
+pub(crate) mod spawn;
+pub(crate) mod systems;
 mod tls;
 
 use std::sync::Arc;
@@ -21,14 +23,15 @@ use trimtab_runtime::timers;
 use trimtab_scanner::triggers::ScopeCheck;
 
 pub(crate) use self::bookies::{CONCURRENT_BOOKIES, connect_bookies};
+pub(crate) use self::systems::ConnectedTarget;
+pub(crate) use self::systems::bookkeeper::{ledger_inventory, ledger_options};
+pub(crate) use self::systems::hedwig::hedwig_settings;
+pub(crate) use self::systems::pulsar::{connect_pulsar, pulsar_settings};
+use self::systems::target_for;
+use crate::config::ProcessConfig;
+
 #[cfg(feature = "nats")]
 pub(crate) use self::nats::definition_settings;
-pub(crate) use self::targets::ConnectedTarget;
-pub(crate) use self::targets::bookkeeper::{ledger_inventory, ledger_options};
-pub(crate) use self::targets::hedwig::hedwig_settings;
-pub(crate) use self::targets::pulsar::{connect_pulsar, pulsar_settings};
-use self::targets::target_for;
-use crate::config::ProcessConfig;
 
 /// Connects to the configured target. `journal` receives the state of topics before a broker is asked about them.
 pub(crate) async fn connect_target(
@@ -49,7 +52,7 @@ pub(crate) fn unique_identity(config: &ProcessConfig, fingerprint: &[String]) ->
 }
 
 /// Whether a connection failed because the NATS server's version is not supported.
-pub(super) fn is_server_too_old(error: &anyhow::Error) -> bool {
+pub(crate) fn is_server_too_old(error: &anyhow::Error) -> bool {
     error.downcast_ref::<BusError>().is_some_and(BusError::is_server_too_old)
 }
 
@@ -83,7 +86,7 @@ pub(crate) struct Backends {
     #[cfg(feature = "nats")]
     pub(crate) nats: Option<Arc<trimtab_bus::JetStream>>,
     #[cfg(feature = "nats")]
-    _server: Option<Arc<super::spawn::SpawnedServer>>,
+    _server: Option<Arc<spawn::SpawnedServer>>,
 }
 
 impl Backends {
@@ -196,7 +199,7 @@ pub(crate) async fn open_store_only(
     #[cfg(not(feature = "nats"))]
     {
         let (_, url) = (instance, SecretUrl::new(&**url));
-        anyhow::bail!(super::Usage(format!(
+        anyhow::bail!(crate::error::Usage(format!(
             "cannot connect to {url}: this build has no NATS support; rebuild with the feature nats"
         )));
     }

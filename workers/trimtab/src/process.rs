@@ -1,15 +1,15 @@
 //! A process: its bus, its store and the workers that it runs. Every command builds them through [`Process`].
 
-mod console;
 mod other_stores;
 mod protections;
 mod quota;
 mod shutdown;
 mod workers;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use trimtab_bus::Bus;
@@ -30,11 +30,10 @@ use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
 
-pub(crate) use self::console::PlanSource;
 use self::protections::SingleScan;
 pub(crate) use self::protections::{guarded_target, open_guard};
-use super::runtime::{self, Backends, ConnectedTarget, StoreAccess};
 use crate::config::{ProcessConfig, System};
+use crate::wiring::{self, Backends, ConnectedTarget, StoreAccess};
 
 /// The resources and tasks of one process, as one target uses them. Copies share the tasks and are stopped together.
 #[derive(Clone)]
@@ -73,14 +72,14 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) async fn open(config: ProcessConfig, instance: String) -> anyhow::Result<Process> {
-        let backends = runtime::open_backends(&config, &instance).await?;
+        let backends = wiring::open_backends(&config, &instance).await?;
         Ok(Process::new(config, instance, backends, StoreAccess::Exclusive))
     }
 
     /// A process that uses the configured store and publishes no events.
     pub(crate) async fn open_store(config: ProcessConfig, access: StoreAccess) -> anyhow::Result<Process> {
-        let instance = runtime::instance_name();
-        let backends = runtime::open_store_only(&config, &instance, access).await?;
+        let instance = wiring::instance_name();
+        let backends = wiring::open_store_only(&config, &instance, access).await?;
         Ok(Process::new(config, instance, backends, access))
     }
 
@@ -113,7 +112,7 @@ impl Process {
     /// This process for one target: the same store and tasks, with the target's own queues and gauges.
     pub(crate) fn for_target(&self, config: ProcessConfig) -> Process {
         let backends = self.backends.for_target(&config);
-        self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).push(backends.bus.clone());
+        self.target_buses.lock().push(backends.bus.clone());
         Process {
             guard: self.guard.for_target(guarded_target(&config)),
             metrics: Arc::new(Metrics::for_target(config.section_name())),
@@ -131,7 +130,7 @@ impl Process {
 
     pub(crate) fn triggers(&self) -> Triggers {
         Triggers::new(self.backends.bus.clone(), self.config.target(), self.clock.clone(), &self.instance)
-            .with_scope_check(runtime::scope_check(&self.config))
+            .with_scope_check(wiring::scope_check(&self.config))
     }
 
     pub(crate) fn activity(&self) -> Activity {
@@ -184,15 +183,15 @@ impl Process {
         Publisher::new(self.backends.bus.clone())
     }
 
-    /// Connects to the target and selects its history. `journal` is as for [`runtime::connect_target`].
+    /// Connects to the target and selects its history. `journal` is as for [`wiring::connect_target`].
     pub(crate) async fn connect(
         &mut self,
         journal: Option<Arc<Journal>>,
         register: bool,
     ) -> anyhow::Result<ConnectedTarget> {
-        let live = runtime::connect_target(&self.config, journal).await?;
+        let live = wiring::connect_target(&self.config, journal).await?;
         self.select_cluster(live.inventory.as_ref(), register).await?;
-        if self.scan_loads_topics() {
+        if self.config.wakes_namespaces() {
             self.release_at_shutdown(Namespaces::new(live.act.clone(), &self.activity()));
         }
         Ok(live)
