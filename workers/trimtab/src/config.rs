@@ -30,6 +30,8 @@ mod pulsar;
 mod reference;
 mod rules;
 pub(crate) mod schema;
+pub(crate) mod sections;
+pub(crate) mod selection;
 mod settings;
 mod shapes;
 mod targets;
@@ -65,7 +67,7 @@ pub(crate) use self::pulsar::is_web_address;
 pub use self::reference::reference;
 pub use self::rules::ProtectText;
 pub(crate) use self::rules::RuleSettings;
-pub(crate) use self::settings::ProcessConfig;
+pub(crate) use self::settings::{ProcessConfig, systems};
 pub(crate) use self::telemetry::TelemetrySettings;
 pub use self::zookeeper::ZkAccess;
 pub use crate::compat::config::{

@@ -1,6 +1,8 @@
 //! The errors that decide how a command or a call of the API ends.
 
 use tokio_util::sync::CancellationToken;
+use trimtab_executor::internal::NoAction;
+use trimtab_scanner::internal::ReadError;
 
 /// An error in the arguments or the configuration, which ends the process with exit code 2.
 #[derive(Debug, thiserror::Error)]
@@ -8,7 +10,10 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Usage(pub(crate) String);
 
 pub(crate) fn is_usage_error(error: &anyhow::Error) -> bool {
-    error.is::<Usage>() || error.is::<trimtab_runtime::config::ConfigError>()
+    error.is::<Usage>()
+        || error.is::<trimtab_runtime::config::ConfigError>()
+        || error.downcast_ref().is_some_and(ReadError::is_invalid)
+        || error.is::<NoAction>()
 }
 
 /// The process was stopped before it began its work. A command that runs until it is stopped then exits with 0.
@@ -33,6 +38,18 @@ pub(crate) fn describe_error(error: &anyhow::Error) -> String {
         }
     }
     text
+}
+
+/// A plan or scan exceeded a safety limit.
+#[derive(Debug, thiserror::Error)]
+pub(crate) struct LimitExceeded(pub(crate) String);
+
+impl std::fmt::Display for LimitExceeded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let is_cap = trimtab_events::internal::v1::ScanStop::parse(&self.0).is_none();
+        let hint = if is_cap { ". Limits can also be set under [caps] in the configuration" } else { "" };
+        write!(f, "stopped before the first action: {}{hint}", self.0)
+    }
 }
 
 #[cfg(test)]

@@ -19,11 +19,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use trimtab_console::Console;
-use trimtab_runtime::config::System;
 use trimtab_runtime::openmetrics;
 use trimtab_runtime::telemetry::Telemetry;
 use trimtab_runtime::worker::Failure;
@@ -44,6 +44,13 @@ pub struct Check {
 }
 
 impl Check {
+    pub(crate) fn new<F>(name: &'static str, run: impl Fn() -> F + Send + Sync + 'static) -> Check
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        Check { name, find: Arc::new(move || Box::pin(run().map_err(|e| e.to_string()))) }
+    }
+
     /// This check as that of one of several targets, named `CHECK:TARGET`.
     pub(crate) fn for_target(self, target: &str) -> Check {
         // Checks are created once for each process.
@@ -52,7 +59,7 @@ impl Check {
 }
 
 /// Whether a process accepts work. With several targets, it does while any one of them passes its checks.
-pub(crate) fn is_ready(results: &[(&'static str, Result<(), String>)]) -> bool {
+pub(crate) fn is_ready<E>(results: &[(&'static str, Result<(), E>)]) -> bool {
     let target_of = |name: &'static str| name.split_once(':').map(|(_, target)| target);
     let passes = |target| results.iter().all(|(name, result)| target_of(name) != target || result.is_ok());
     let mut targets = results.iter().filter_map(|(name, _)| target_of(name)).peekable();
@@ -102,7 +109,7 @@ pub fn routes(served: Served) -> Router {
     let target = TargetHooks {
         cluster: name.clone(),
         name,
-        system: System::default(),
+        system: PULSAR,
         is_named: false,
         triggers,
         protections,

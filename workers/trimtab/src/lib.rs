@@ -1,11 +1,12 @@
 //! Reclaims storage that messaging systems do not reclaim themselves.
 //!
-//! This crate is the `trimtab` program. It reads the [`config`]uration, connects the workers to a target and a bus, and
-//! provides the command line ([`cli`]) and the [`http`] server. Each worker is a crate of its own.
+//! **To embed trimtab in a program, use [`api`].** It is the only part of the Rust API that grows. The other public
+//! items, here and in the `trimtab-*` crates, keep working for the programs that already use them.
 
 #[macro_use]
 mod terminal;
 
+pub mod api;
 pub mod cli;
 mod compat;
 pub mod config;

@@ -32,7 +32,7 @@ use trimtab_targets::Inventory;
 
 use self::protections::SingleScan;
 pub(crate) use self::protections::{guarded_target, open_guard};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::wiring::{self, Backends, ConnectedTarget, StoreAccess};
 
 /// The resources and tasks of one process, as one target uses them. Copies share the tasks and are stopped together.
@@ -156,7 +156,7 @@ impl Process {
     /// no scanner records observations.
     pub(crate) fn planner(&self, inventory: Arc<dyn Inventory>, remember: bool) -> anyhow::Result<Planner> {
         let (config, policy) = (&self.config, self.config.policy()?);
-        let orphans = config.system == System::Bookkeeper;
+        let orphans = config.system == BOOKKEEPER;
         Ok(Planner {
             inventory,
             policy,

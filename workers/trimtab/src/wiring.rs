@@ -7,6 +7,7 @@ mod nats;
 #[cfg(feature = "nats")]
 mod nats_login;
 pub(crate) mod prompt;
+pub(crate) mod recovery;
 #[cfg(feature = "nats")]
 pub(crate) mod spawn;
 pub(crate) mod systems;
@@ -25,7 +26,6 @@ use trimtab_scanner::triggers::ScopeCheck;
 pub(crate) use self::bookies::{CONCURRENT_BOOKIES, connect_bookies};
 pub(crate) use self::systems::ConnectedTarget;
 pub(crate) use self::systems::bookkeeper::{ledger_inventory, ledger_options};
-pub(crate) use self::systems::hedwig::hedwig_settings;
 pub(crate) use self::systems::pulsar::{connect_pulsar, pulsar_settings};
 use self::systems::target_for;
 use crate::config::ProcessConfig;
@@ -38,17 +38,17 @@ pub(crate) async fn connect_target(
     config: &ProcessConfig,
     journal: Option<Arc<Journal>>,
 ) -> anyhow::Result<ConnectedTarget> {
-    target_for(config.system).connect(config, journal).await
+    target_for(config).connect(config, journal).await
 }
 
 /// Validates scopes with the names of the configured target.
 pub(crate) fn scope_check(config: &ProcessConfig) -> ScopeCheck {
-    target_for(config.system).scope_check(config)
+    target_for(config).scope_check(config)
 }
 
 /// The permanent identity in a fingerprint of the configured target, if that system has one.
 pub(crate) fn unique_identity(config: &ProcessConfig, fingerprint: &[String]) -> Option<String> {
-    target_for(config.system).unique_identity(fingerprint)
+    target_for(config).unique_identity(fingerprint)
 }
 
 /// Whether a connection failed because the NATS server's version is not supported.

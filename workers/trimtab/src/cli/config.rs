@@ -18,15 +18,15 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
         ConfigCommand::Explain { topic } => {
             let config = only_target(clusters_of_name(context.global.configs()?, topic)?)?;
             let name = Pattern::parse(topic).map_err(|e| Usage(e.to_string()))?;
-            let naming = config.system.naming();
-            let subject = format!("{}{}", naming.scheme(), name.path());
+            let naming = config.system.naming;
+            let subject = format!("{}{}", naming.map_or("", Naming::scheme), name.path());
             let scope = Scope { topic: Some(subject.clone()), ..Scope::default() };
             wiring::scope_check(&config)(&scope).map_err(|e| Usage(e.to_string()))?;
             let (policy, target) = (config.policy()?, config.target());
             if let Some(reason) = policy.protection(target, &subject, name.subscription(), Clock::system().now_ms()) {
                 eprintln!("{topic} is kept: {}", reason.says);
             }
-            let partition = naming == Naming::Pulsar && partitioned_topic_of(&subject).is_some();
+            let partition = naming == Some(Naming::Pulsar) && partitioned_topic_of(&subject).is_some();
             match &policy.effective_rule(target, &subject, partition, name.subscription()) {
                 Some(rule) => println!("{}", serde_json::to_string_pretty(rule)?),
                 None => println!("no rule applies; the cluster's own retention and TTL policies are used"),

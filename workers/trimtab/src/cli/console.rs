@@ -71,7 +71,8 @@ async fn start(
 }
 
 async fn open_snapshot(deployment: &Deployment, file: &Path) -> anyhow::Result<PlanSource> {
-    let (inventory, taken_ms) = snapshot::open_snapshot(&deployment.root.config, file, None)?;
+    let config = &deployment.root.config;
+    let (inventory, taken_ms) = target_for(config).open_snapshot(config, file, None)?;
     let source = PlanSource::Snapshot { inventory: inventory.clone(), taken_ms };
     let select = move |mut process: Process| {
         let inventory = inventory.clone();

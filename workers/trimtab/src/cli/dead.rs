@@ -1,5 +1,6 @@
 //! `dead`: lists, retries and deletes dead letters.
 
+use anyhow::{Context as _, bail};
 use trimtab_bus::{DeadLetter, Published};
 use trimtab_events::Event;
 use trimtab_runtime::clock::timestamp;
@@ -15,7 +16,7 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
     args.bus.apply(&mut config);
     if config.nats.url.is_none() {
         let why = "`dead` requires --nats URL; without NATS, dead letters appear only in the log of their process";
-        anyhow::bail!(Usage(why.to_owned()));
+        bail!(Usage(why.to_owned()));
     }
     config.nats.create = false;
     let bus = wiring::open_backends(&config, &wiring::instance_name()).await?.bus;
@@ -32,7 +33,7 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
             Ok(Exit::Done)
         }
         DeadCommand::Show { id } => {
-            let Some(letter) = bus.letter(&id).await? else { anyhow::bail!(Usage(describe_missing(&id))) };
+            let Some(letter) = bus.letter(&id).await? else { bail!(Usage(describe_missing(&id))) };
             if context.json() {
                 println!("{}", serde_json::to_string(&letter)?);
             } else {
@@ -41,30 +42,16 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
             Ok(Exit::Done)
         }
         DeadCommand::Retry { ids } => {
-            let mut failed = 0;
-            for id in &ids {
-                let result = match bus.retry(id).await {
-                    Ok(Some(Published::Outstanding)) => {
-                        Err(format!("{id}: not requeued: another decision for the same resource is outstanding"))
-                    }
-                    Ok(Some(_)) => Ok(format!("{id}: requeued")),
-                    Ok(None) => Err(describe_missing(id)),
-                    Err(e) => Err(format!("{id}: {e}")),
-                };
-                failed += print_result(result);
-            }
-            Ok(exit_code(ids.len(), failed))
+            let retry = async |id: &str| match bus.retry(id).await.with_context(|| id.to_owned())? {
+                Some(Published::Outstanding) => {
+                    bail!("{id}: not requeued: another decision for the same resource is outstanding")
+                }
+                published => Ok(published.is_some()),
+            };
+            Ok(change_each(&ids, "requeued", retry).await)
         }
         DeadCommand::Drop { ids } => {
-            let mut failed = 0;
-            for id in &ids {
-                failed += print_result(match bus.forget(id).await {
-                    Ok(true) => Ok(format!("{id}: deleted")),
-                    Ok(false) => Err(describe_missing(id)),
-                    Err(e) => Err(format!("{id}: {e}")),
-                });
-            }
-            Ok(exit_code(ids.len(), failed))
+            Ok(change_each(&ids, "deleted", async |id| bus.forget(id).await.with_context(|| id.to_owned())).await)
         }
     }
 }
@@ -73,22 +60,22 @@ fn describe_missing(id: &str) -> String {
     format!("dead letter {id} does not exist; see `trimtab dead list`")
 }
 
-/// Returns the number of failures: 0 or 1.
-fn print_result(result: Result<String, String>) -> usize {
-    match result {
-        Ok(message) => println!("{message}"),
-        Err(why) => {
-            eprintln!("{why}");
-            return 1;
+/// `change` returns whether the letter exists.
+async fn change_each(ids: &[String], done: &str, change: impl AsyncFn(&str) -> anyhow::Result<bool>) -> Exit {
+    let mut failed = ids.len();
+    for id in ids {
+        match change(id).await {
+            Ok(true) => {
+                println!("{id}: {done}");
+                failed -= 1;
+            }
+            Ok(false) => eprintln!("{}", describe_missing(id)),
+            Err(e) => eprintln!("{}", describe_error(&e)),
         }
     }
-    0
-}
-
-fn exit_code(all: usize, failed: usize) -> Exit {
     match failed {
         0 => Exit::Done,
-        failed if failed == all => Exit::Failed,
+        failed if failed == ids.len() => Exit::Failed,
         _ => Exit::Partial,
     }
 }

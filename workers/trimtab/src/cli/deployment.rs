@@ -56,7 +56,16 @@ pub(crate) struct Target {
 }
 
 /// The started target, or the reason why it is not running.
-pub(crate) type TargetState = Result<Arc<Started>, String>;
+pub(crate) type TargetState = Result<Arc<Started>, NotStarted>;
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum NotStarted {
+    #[error("not connected yet")]
+    Connecting,
+    /// The error itself goes to the caller of [`Target::start`].
+    #[error("{summary}")]
+    Failed { summary: String },
+}
 
 /// A target that is connected and whose workers run.
 pub(crate) struct Started {
@@ -89,7 +98,7 @@ impl Deployment {
     pub(crate) fn new(root: Process, configs: Vec<ProcessConfig>) -> Deployment {
         let target = |config| Target {
             process: root.for_target(config),
-            state: watch::Sender::new(Err("not connected yet".to_owned())),
+            state: watch::Sender::new(Err(NotStarted::Connecting)),
         };
         Deployment { targets: configs.into_iter().map(target).collect(), root, failure: Arc::default() }
     }
@@ -164,7 +173,10 @@ impl Target {
         if result.is_ok() {
             quotas.disarm();
         }
-        drop(self.state.send_replace(result.as_ref().cloned().map_err(describe_error)));
+        drop(
+            self.state
+                .send_replace(result.as_ref().cloned().map_err(|e| NotStarted::Failed { summary: describe_error(e) })),
+        );
         result
     }
 
@@ -196,7 +208,7 @@ impl Target {
         loop {
             match states.borrow_and_update().clone() {
                 Ok(started) => return started,
-                Err(cause) => report(&cause),
+                Err(cause) => report(&cause.to_string()),
             }
             // `self` holds a sender, so the channel stays open.
             let _ = states.changed().await;

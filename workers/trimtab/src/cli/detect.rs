@@ -4,7 +4,7 @@ use std::path::Path;
 
 use trimtab_targets::snapshot::Contents;
 
-use crate::config::{HedwigSettings, ProcessConfig, System};
+use crate::config::{HedwigSettings, ProcessConfig};
 use crate::error::Usage;
 use crate::wiring::systems::target_for;
 
@@ -14,8 +14,8 @@ use crate::wiring::systems::target_for;
 /// # Errors
 /// When the file cannot be read, contradicts the configuration, or has several regions and none is selected.
 pub(crate) fn detect_snapshot(config: &mut ProcessConfig, file: &Path) -> anyhow::Result<()> {
-    let target = target_for(config.system);
-    let has_configured = |found: &Contents| target.is_in_snapshot(config, found);
+    let target = target_for(config);
+    let has_configured = |found: &Contents| target.is_in_snapshot(found);
     let found = Contents::read(file, &config.hedwig.prefix, has_configured)?;
     let regions: Vec<&str> = found.hedwig_regions.iter().map(String::as_str).collect();
     // If nothing is recognised, the configured system's reader reports what is missing.
@@ -23,7 +23,7 @@ pub(crate) fn detect_snapshot(config: &mut ProcessConfig, file: &Path) -> anyhow
         return Ok(());
     }
     let refuse = |why: String| Err(Usage(format!("snapshot {} {why}", file.display())).into());
-    if let Some(why) = target.snapshot_conflict(config, &found) {
+    if let Some(why) = target.snapshot_conflict(&found) {
         let system = if regions.is_empty() { "pulsar" } else { "hedwig" };
         return refuse(format!("contains {system} metadata, but {why}; use another file, or set system = {system:?}"));
     }
@@ -45,6 +45,6 @@ pub(crate) fn detect_snapshot(config: &mut ProcessConfig, file: &Path) -> anyhow
         only.clone_into(region);
     }
     eprintln!("Reading snapshot {} as Hedwig region {region}.", file.display());
-    config.system = System::Hedwig;
+    config.system = HEDWIG;
     Ok(())
 }

@@ -18,8 +18,8 @@ use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
 use super::{Context, Exit};
-use crate::config::{ProcessConfig, RunMode, System, show_bytes};
-use crate::wiring::systems::{SYSTEMS, target_for};
+use crate::config::{ProcessConfig, RunMode, show_bytes};
+use crate::wiring::systems::target_for;
 
 /// Less free space than this in the state directory causes a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
@@ -41,12 +41,15 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
     let config = &configs[0];
     let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&configs) }];
     for config in &configs {
-        let is_checked = |&&system: &&System| match config.has_fixed_system() {
+        let is_checked = |&system: &&Profile| match config.has_fixed_system() {
             true => system == config.system,
-            false => target_for(system).is_configured(config),
+            false => config.is_configured(system),
         };
-        for &system in SYSTEMS.iter().filter(is_checked) {
-            sections.push(Section { name: config.target_of(system), found: check_target(config, system).await });
+        for system in config.sections().map(|section| section.system()).filter(is_checked) {
+            sections.push(Section {
+                name: config.section(system).name().to_owned(),
+                found: check_target(config, system).await,
+            });
         }
     }
     if sections.len() == 1 {
@@ -95,12 +98,12 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
 }
 
 /// Checks that a target's metadata can be read and that its servers can be called.
-async fn check_target(config: &ProcessConfig, system: System) -> Vec<Finding> {
+async fn check_target(config: &ProcessConfig, system: &'static Profile) -> Vec<Finding> {
     // No topic is requested from a broker here, so no audit log is needed for evidence.
     let mut config = config.clone();
     config.system = system;
     config.pulsar.ask_brokers = false;
-    let target = target_for(system);
+    let target = target_for(&config);
     let live = match target.connect(&config, None).await {
         Ok(live) => live,
         Err(e) => {
@@ -118,7 +121,7 @@ async fn check_target(config: &ProcessConfig, system: System) -> Vec<Finding> {
     }];
     found.extend(live.inventory.examine().await);
     found.extend(live.act.examine().await);
-    if matches!(system, System::Pulsar | System::Bookkeeper) && !config.pulsar.reads_admin_api() {
+    if system.cluster() == PULSAR && !config.pulsar.reads_admin_api() {
         found.extend(bookies::check_bookies(&config).await);
     }
     found
@@ -265,33 +268,16 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
 /// The configured files that contain secrets, each with the key or flag that names it.
 fn secret_files(config: &ProcessConfig) -> Vec<(&'static str, &Path)> {
     let named = [
-        ("pulsar.token_file", &config.pulsar.token_file),
-        ("pulsar.key_file", &config.pulsar.key_file),
-        ("pulsar.zk_digest_file", &config.pulsar.zk_digest_file),
-        ("pulsar.zk_sasl_file", &config.pulsar.zk_sasl_file),
-        ("pulsar.zk_key_file", &config.pulsar.zk_key_file),
-        ("bookkeeper.http.key_file", &config.bookkeeper.http.key_file),
-        ("hedwig.zk_digest_file", &config.hedwig.zk_digest_file),
-        ("hedwig.zk_sasl_file", &config.hedwig.zk_sasl_file),
-        ("hedwig.zk_key_file", &config.hedwig.zk_key_file),
         ("nats.password_file", &config.nats.password_file),
         ("nats.token_file", &config.nats.token_file),
-        ("jetstream.token_file", &config.jetstream.token_file),
         ("nats.nkey_file", &config.nats.nkey_file),
         ("nats.creds_file", &config.nats.creds_file),
         ("nats.key_file", &config.nats.key_file),
-        ("jetstream.key_file", &config.jetstream.key_file),
         ("keys.seed_file", &config.keys.seed_file),
         ("http.token_file", &config.http.token_file),
         ("notify.token_file", &config.notify.token_file),
     ];
-    let accounts = config.jetstream.accounts.iter().flat_map(|account| {
-        [
-            ("jetstream.accounts.password_file", &account.password_file),
-            ("jetstream.accounts.nkey_file", &account.nkey_file),
-            ("jetstream.accounts.creds_file", &account.creds_file),
-        ]
-    });
+
     let oauth2 = match config.pulsar.oauth2.as_ref().and_then(|oauth2| oauth2.key.as_ref()) {
         Some(Secret::File(file)) => Some(("pulsar.oauth2.credentials_file", file.as_path())),
         _ => None,
@@ -300,9 +286,10 @@ fn secret_files(config: &ProcessConfig) -> Vec<(&'static str, &Path)> {
     let flags =
         [("--creds", &given.login.creds_file), ("--nkey", &given.login.nkey_file), ("--tlskey", &given.key_file)];
     let flags = flags.into_iter().filter_map(|(name, file)| Some((name, file.as_deref()?)));
-    named
-        .into_iter()
-        .chain(accounts)
+    config
+        .sections()
+        .flat_map(|section| section.secret_files())
+        .chain(named)
         .filter_map(|(name, file)| Some((name, file.as_deref()?)))
         .chain(flags)
         .chain(oauth2)

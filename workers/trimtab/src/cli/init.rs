@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::Exit;
 use super::args::InitArgs;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::Usage;
 use crate::wiring::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
 use crate::wiring::systems::{Target, target_for};
@@ -48,9 +48,9 @@ fn build_config(prompter: &mut Prompter<'_>, broker_conf: Option<&Path>) -> anyh
          # `trimtab config check` prints every key with its value.\n\n",
     );
     let system = prompter.ask(
-        "System: pulsar, bookkeeper (Pulsar's orphan ledgers), hedwig or jetstream?",
+        &format!("System: {}? (bookkeeper: Pulsar's orphan ledgers)", system_choices()),
         "pulsar",
-        |text| serde_json::from_value::<System>(text.into()).map_err(|_| format!("{text:?} is none of these")),
+        |text| find_system(text).with_context(|| format!("{text:?} is none of these")),
     )?;
     writeln!(out, "# The system that this process works on.")?;
     writeln!(out, "system = {}\n", serde_json::to_string(&system)?)?;
@@ -73,7 +73,9 @@ fn build_config(prompter: &mut Prompter<'_>, broker_conf: Option<&Path>) -> anyh
         )?,
     }
     // In TOML, top-level keys must precede all tables.
-    let target = target_for(system);
+    let mut config = ProcessConfig::default();
+    config.system = system;
+    let target = target_for(&config);
     target.write_config_section(prompter, broker_conf, &mut out)?;
     write_bus(prompter, &mut out)?;
     write_limits(prompter, &mut out)?;
@@ -105,7 +107,7 @@ fn write_limits(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result
     let max_acts = prompter.ask(
         "Maximum number of actions per scan? A larger scan waits for confirmation",
         &caps.max_acts.to_string(),
-        |text| text.parse::<u64>().map_err(|_| format!("{text:?} is not a number")),
+        |text| text.parse::<u64>().with_context(|| format!("{text:?} is not a number")),
     )?;
     writeln!(
         out,
@@ -191,7 +193,7 @@ mod tests {
         for system in ["pulsar", "bookkeeper", "hedwig", "jetstream"] {
             let mut config = load_from_answers(&format!("{system}\n{}", "\n".repeat(20))).unwrap();
             assert_eq!(config.every.take(), Some(std::time::Duration::from_secs(3600)));
-            config.system = System::default();
+            config.system = PULSAR;
             (config.pulsar.metadata, config.hedwig.metadata, config.jetstream.url) = (None, None, None);
             let json = |config: &ProcessConfig| serde_json::to_value(config).unwrap();
             assert_eq!(json(&config), json(&ProcessConfig::default()), "{system}");

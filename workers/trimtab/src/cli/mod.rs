@@ -65,13 +65,6 @@ pub enum Exit {
     Changes = 5,
 }
 
-/// The message for a plan or scan that exceeded a safety limit.
-fn describe_exceeded_limit(why: &str) -> String {
-    let is_cap = trimtab_events::internal::v1::ScanStop::parse(why).is_none();
-    let hint = if is_cap { ". Limits can also be set under [caps] in the configuration" } else { "" };
-    format!("stopped before the first action: {why}{hint}")
-}
-
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)

@@ -4,7 +4,6 @@ mod command;
 mod files;
 mod origin;
 mod output;
-mod reader;
 mod target_plan;
 
 use std::path::PathBuf;
@@ -14,12 +13,12 @@ use trimtab_events::Scope;
 
 use self::files::{file_of, retire};
 pub(super) use self::origin::ConsoleOrigin;
-pub(super) use self::reader::read_plan;
-use self::target_plan::{PlanInput, TargetPlan};
+use self::target_plan::TargetPlan;
 use super::args::PlanArgs;
-use super::planning::{PlanSession, TargetRow, open_evidence_log};
+use super::planning::TargetRow;
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit};
+use crate::api::planning::{PlanInput, PlanSession, open_evidence_log};
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;
 
@@ -68,15 +67,20 @@ async fn plan_targets(
         super::signals::stop_on_signals(context.stop.clone())?;
     }
     let create = async |config: &ProcessConfig, file: &Option<PathBuf>| {
-        let input = unless_stopped(&context.stop, PlanInput::open(config, args, evidence_log.as_ref())).await?;
+        let now_ms = args.now.map(|now| now.0);
+        let mut input = match &args.snapshot {
+            Some(file) => PlanInput::snapshot(config, file, now_ms).await,
+            None => unless_stopped(&context.stop, PlanInput::connect(config, evidence_log.as_ref())).await,
+        }?;
+        input.now_ms = now_ms.or(input.now_ms);
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
-        file.iter().try_for_each(|file| plan.save(file))?;
+        file.iter().try_for_each(|file| write_file(file, &mut |out| plan.write(out)))?;
         if several { output::print_section(context, args, config, plan) } else { Ok(plan) }
     };
     let plans = configs.iter().zip(&files).map(async |(config, file)| match create(config, file).await {
         Ok(plan) => Ok((TargetRow::planned(config, &plan.findings, plan.exit(args)), Some(plan))),
         Err(e) if several => {
-            let row = TargetRow::failed(config, &e);
+            let row = TargetRow::failed(config, e);
             file.iter().for_each(|file| retire(file));
             Ok((row, None))
         }

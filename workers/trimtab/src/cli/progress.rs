@@ -15,7 +15,7 @@ use trimtab_state::scans::Scans;
 use uuid::Uuid;
 
 use self::inventory::TrackedInventory;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 
 /// A scan that ends sooner shows no progress.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
@@ -30,19 +30,19 @@ struct Sample {
     operations: u64,
 }
 
-/// Progress of a [`Planner`] in this process.
+/// Progress of a plan in this process.
 pub(super) struct PlanProgress {
     /// `None` unless standard error is a terminal.
     inventory: Option<Arc<TrackedInventory>>,
-    system: System,
+    system: &'static Profile,
 }
 
 impl PlanProgress {
     /// On a terminal, wraps the planner's inventory to count the shards that it reads.
-    pub(super) fn attach(planner: &mut Planner, system: System) -> PlanProgress {
-        let inventory = is_enabled().then(|| Arc::new(TrackedInventory::new(planner.inventory.clone())));
+    pub(super) fn attach(read: &mut Arc<dyn Inventory>, system: &'static Profile, is_shown: bool) -> PlanProgress {
+        let inventory = (is_shown && is_enabled()).then(|| Arc::new(TrackedInventory::new(read.clone())));
         if let Some(inventory) = &inventory {
-            planner.inventory = inventory.clone();
+            *read = inventory.clone();
         }
         PlanProgress { inventory, system }
     }
@@ -84,7 +84,11 @@ fn is_enabled() -> bool {
 }
 
 /// `sample` returns `None` while no scan is running.
-async fn show_during<T>(work: impl Future<Output = T>, system: System, sample: impl AsyncFn() -> Option<Sample>) -> T {
+async fn show_during<T>(
+    work: impl Future<Output = T>,
+    system: &Profile,
+    sample: impl AsyncFn() -> Option<Sample>,
+) -> T {
     tokio::select! {
         biased;
         result = work => result,
@@ -93,7 +97,7 @@ async fn show_during<T>(work: impl Future<Output = T>, system: System, sample: i
 }
 
 /// Redraws the progress line until the future is dropped, which erases the line.
-async fn refresh(system: System, sample: impl AsyncFn() -> Option<Sample>) -> Infallible {
+async fn refresh(system: &Profile, sample: impl AsyncFn() -> Option<Sample>) -> Infallible {
     let started = Instant::now();
     sleep(INITIAL_DELAY).await;
     let mut line: Option<ProgressBar> = None;
@@ -118,16 +122,11 @@ fn new_line() -> ProgressBar {
 }
 
 /// The ETA assumes that shards are of similar size. A scan of one shard, such as a snapshot, has no known total.
-fn describe(sample: &Sample, elapsed: Duration, system: System) -> String {
+fn describe(sample: &Sample, elapsed: Duration, system: &Profile) -> String {
     let Sample { finished_shards: finished, shards, operations } = *sample;
     let mut parts = Vec::new();
     if shards > 1 {
-        let noun = match system {
-            System::Pulsar => "namespace",
-            System::JetStream => "stream",
-            System::Hedwig | System::Bookkeeper => "shard",
-        };
-        parts.push(format!("{finished} of {}", count(shards, noun)));
+        parts.push(format!("{finished} of {}", count(shards, system.shard)));
         if (1..shards).contains(&finished) {
             let remaining = elapsed.mul_f64((shards - finished) as f64 / finished as f64);
             parts.push(format!("ETA {}", HumanDuration(remaining)));
@@ -144,7 +143,7 @@ mod tests {
     use super::*;
 
     fn after_10_minutes(finished_shards: u64, shards: u64, operations: u64) -> String {
-        describe(&Sample { finished_shards, shards, operations }, Duration::from_secs(600), System::Pulsar)
+        describe(&Sample { finished_shards, shards, operations }, Duration::from_secs(600), PULSAR)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::args::ScanArgs;
 use super::deployment::{Deployment, Target};
 use super::selection::{combined_exit, targets_in_scope};
 use super::{Context, Exit};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::{Usage, describe_error};
 use crate::wiring;
 
@@ -43,7 +43,7 @@ fn select_targets(
     args: &ScanArgs,
     scope: &Scope,
 ) -> anyhow::Result<Vec<ProcessConfig>> {
-    let system: Option<System> = args.system.clone().map(|name| serde_json::from_value(name.into())).transpose()?;
+    let system = args.system.as_deref().and_then(find_system);
     for config in &mut configs {
         args.bus.apply(config);
         match (system, [&scope.topic, &scope.namespace, &scope.tenant].into_iter().flatten().next()) {

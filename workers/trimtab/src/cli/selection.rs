@@ -3,7 +3,7 @@
 use trimtab_events::Scope;
 
 use super::Exit;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::Usage;
 use crate::wiring;
 
@@ -28,7 +28,7 @@ pub(crate) fn targets_in_scope(mut configs: Vec<ProcessConfig>, scope: &Scope) -
 pub(crate) fn clusters_of_name(mut configs: Vec<ProcessConfig>, name: &str) -> Result<Vec<ProcessConfig>, Usage> {
     configs.iter_mut().for_each(|config| config.select_system_of(name));
     let selected = names(&configs);
-    configs.retain(|config| config.accepts_name(name));
+    configs.retain(|config| config.system.accepts_name(name));
     if configs.is_empty() {
         return Err(Usage(format!("{name:?} belongs to another system than {selected}; check the name and --target")));
     }
@@ -37,7 +37,7 @@ pub(crate) fn clusters_of_name(mut configs: Vec<ProcessConfig>, name: &str) -> R
 
 /// The only Pulsar cluster among the targets, for a command that works on bookies.
 pub(crate) fn pulsar_cluster(mut configs: Vec<ProcessConfig>) -> Result<ProcessConfig, Usage> {
-    let has_bookies = |config: &ProcessConfig| matches!(config.system, System::Pulsar | System::Bookkeeper);
+    let has_bookies = |config: &ProcessConfig| config.system.cluster() == PULSAR;
     if configs.iter().any(has_bookies) {
         configs.retain(has_bookies);
     }
@@ -75,11 +75,6 @@ pub(crate) fn snapshot_target(configs: &mut [ProcessConfig]) -> Result<&mut Proc
         [only] => Ok(only),
         all => Err(Usage(format!("--snapshot applies to one target; add --target with one of {}", names(all)))),
     }
-}
-
-/// The names of the targets, for a message.
-pub(crate) fn names(configs: &[ProcessConfig]) -> String {
-    configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")
 }
 
 /// The exit code of a command that ran on several targets: theirs if they agree, and otherwise partial success.

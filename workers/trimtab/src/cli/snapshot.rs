@@ -1,4 +1,4 @@
-//! `snapshot`: saves a cluster's metadata to a file. Also opens such files for `plan` and `console`.
+//! `snapshot`: saves a cluster's metadata to a file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +12,17 @@ use trimtab_targets::pulsar::snapshot::{Snapshot, write};
 
 use super::args::SnapshotArgs;
 use super::{Context, Exit};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::wiring;
 
 pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
-    if config.system == System::Bookkeeper {
+    if config.system.cluster() != PULSAR {
+        let title = config.system.title;
+        anyhow::bail!(Usage(format!("`snapshot` cannot save {title} metadata; give Pulsar's --from zk://HOST:PORT")));
+    }
+    if config.system == BOOKKEEPER {
         let (inventory, _) = wiring::ledger_inventory(&config).await?;
         let totals = bookkeeper::write_snapshot(&inventory, &args.out, Clock::system().now_ms()).await?;
         let (lines, operations) = (count(totals.lines, "line"), count(inventory.operations(), "metadata operation"));
@@ -36,30 +40,4 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
         count(live.inventory.operations(), "metadata operation")
     );
     Ok(Exit::Done)
-}
-
-/// Opens a snapshot file. Also returns the time when it was taken, if the file records it.
-pub(crate) fn open_snapshot(
-    config: &ProcessConfig,
-    file: &Path,
-    now_ms: Option<i64>,
-) -> anyhow::Result<(Arc<dyn Inventory>, Option<i64>)> {
-    Ok(match config.system {
-        System::Hedwig => {
-            let snapshot = HedwigSnapshot::open(file, wiring::hedwig_settings(config))?;
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-        System::Bookkeeper => {
-            let snapshot = LedgerSnapshot::open(file, wiring::ledger_options(config)?, now_ms)?
-                .exclusive(config.bookkeeper.exclusive);
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-        _ => {
-            let snapshot = Snapshot::open(file, wiring::pulsar_settings(config)?)?;
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-    })
 }

@@ -9,11 +9,6 @@ pub(crate) fn strip_code<'a>(code: &str, message: &'a str) -> &'a str {
     }
 }
 
-/// Names the connected cluster, which is not the recorded one.
-pub(crate) fn other_cluster(recorded: &str, current: &str) -> String {
-    if recorded == current { "another cluster at the same address".to_owned() } else { format!("{current:?}") }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

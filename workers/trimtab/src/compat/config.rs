@@ -67,6 +67,7 @@ impl Config {
                        file with the keys of one target at its top level";
             return Err(ConfigError(why.to_owned()));
         }
+        System::try_from(settings.system)?;
         let warnings = crate::config::check_variables(Vec::new)?.into_iter().chain(settings.choose_state_dir(None)?);
         warnings.for_each(|warning| tracing::warn!("{warning}"));
         Ok(settings.into())

@@ -11,8 +11,24 @@ use trimtab_targets::pulsar::auth::Secret;
 
 use super::OAuth2Config;
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ParamsError {
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("only the {0} {1} is supported; use it, or a token file")]
+    Unsupported(&'static str, &'static str),
+    #[error("invalid JSON at column {column}; write it on one line, or end each line with \\")]
+    Json { column: usize },
+    #[error("privateKey: {0}")]
+    Key(#[from] InvalidDataUrl),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("invalid data URL; expected data:application/json;base64,DATA")]
+pub(super) struct InvalidDataUrl;
+
 /// `AuthenticationToken`: `token:…`, `file:…`, `{"token": "…"}` or the bare token.
-pub(super) fn parse_token(params: &str) -> Result<Secret, String> {
+pub(super) fn parse_token(params: &str) -> Result<Secret, ParamsError> {
     if params.starts_with("file:") {
         return Ok(Secret::File(parse_path(params)));
     }
@@ -22,29 +38,29 @@ pub(super) fn parse_token(params: &str) -> Result<Secret, String> {
         params.strip_prefix("token:").unwrap_or(params).trim().to_owned()
     };
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err("expected token:TOKEN or file:///path, with nothing after it".to_owned());
+        return Err(ParamsError::Expected("token:TOKEN or file:///path, with nothing after it"));
     }
     Ok(Secret::Inline(token))
 }
 
 /// `AuthenticationTls`: the certificate and its key.
-pub(super) fn parse_tls(params: &str) -> Result<(PathBuf, PathBuf), String> {
+pub(super) fn parse_tls(params: &str) -> Result<(PathBuf, PathBuf), ParamsError> {
     let params = parse_map(params)?;
     let path = |name: &str| params.get(name).map(|value| parse_path(value));
-    path("tlsCertFile").zip(path("tlsKeyFile")).ok_or_else(|| "expected tlsCertFile:/path,tlsKeyFile:/path".to_owned())
+    path("tlsCertFile").zip(path("tlsKeyFile")).ok_or(ParamsError::Expected("tlsCertFile:/path,tlsKeyFile:/path"))
 }
 
 /// `AuthenticationOAuth2`.
-pub(super) fn parse_oauth2(params: &str) -> Result<OAuth2Config, String> {
+pub(super) fn parse_oauth2(params: &str) -> Result<OAuth2Config, ParamsError> {
     let mut params = parse_map(params)?;
     for (name, supported) in [("type", "client_credentials"), ("tokenEndpointAuthMethod", "client_secret_post")] {
         if params.get(name).is_some_and(|value| value != supported) {
-            return Err(format!("only the {name} {supported} is supported; use it, or a token file"));
+            return Err(ParamsError::Unsupported(name, supported));
         }
     }
     let key = params.get("privateKey").map(|key| parse_key(key)).transpose();
     Ok(OAuth2Config {
-        key: key.map_err(|why| format!("privateKey: {why}"))?,
+        key: key?,
         issuer_url: params.remove("issuerUrl").map(Into::into),
         audience: params.remove("audience"),
         scope: params.remove("scope"),
@@ -53,7 +69,7 @@ pub(super) fn parse_oauth2(params: &str) -> Result<OAuth2Config, String> {
 }
 
 /// An OAuth2 key: a path, a `file:` URL, a `data:` URL or the JSON itself.
-pub(super) fn parse_key(text: &str) -> Result<Secret, String> {
+pub(super) fn parse_key(text: &str) -> Result<Secret, InvalidDataUrl> {
     if text.trim_start().starts_with('{') {
         return Ok(Secret::Inline(text.to_owned()));
     }
@@ -66,7 +82,7 @@ pub(super) fn parse_key(text: &str) -> Result<Secret, String> {
         }
     });
     let json = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    json.map(Secret::Inline).ok_or_else(|| "invalid data URL; expected data:application/json;base64,DATA".to_owned())
+    json.map(Secret::Inline).ok_or(InvalidDataUrl)
 }
 
 fn parse_path(text: &str) -> PathBuf {
@@ -77,16 +93,16 @@ fn parse_path(text: &str) -> PathBuf {
 }
 
 /// A JSON object or `name:value,name:value`, without the empty values.
-fn parse_map(params: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_map(params: &str) -> Result<BTreeMap<String, String>, ParamsError> {
     let mut map = BTreeMap::new();
     if params.starts_with('{') {
-        let json: BTreeMap<String, Value> = serde_json::from_str(params).map_err(|e| {
-            format!("invalid JSON at column {}; write it on one line, or end each line with \\", e.column())
-        })?;
+        let json: BTreeMap<String, Value> =
+            serde_json::from_str(params).map_err(|e| ParamsError::Json { column: e.column() })?;
         map.extend(json.into_iter().filter_map(|(name, value)| Some((name, value.as_str()?.trim().to_owned()))));
     } else {
         for pair in params.split(',').filter(|pair| !pair.trim().is_empty()) {
-            let (name, value) = pair.split_once(':').ok_or("expected a JSON object or name:value,name:value")?;
+            let (name, value) =
+                pair.split_once(':').ok_or(ParamsError::Expected("a JSON object or name:value,name:value"))?;
             map.insert(name.trim().to_owned(), value.trim().to_owned());
         }
     }

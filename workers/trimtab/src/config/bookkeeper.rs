@@ -65,3 +65,29 @@ impl Default for BookkeeperSettings {
         }
     }
 }
+
+impl Section for BookkeeperSettings {
+    fn system(&self) -> &'static Profile {
+        BOOKKEEPER
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn address(&self) -> Option<&str> {
+        None
+    }
+
+    fn secret_files(&self) -> Vec<(&'static str, &Option<InputPath>)> {
+        vec![("bookkeeper.http.key_file", &self.http.key_file)]
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        if !(2..=KEPT as u32).contains(&self.sightings) {
+            let why = format!("bookkeeper.sightings is {}; set a number from 2 to {KEPT}", self.sightings);
+            return Err(Invalid::at("bookkeeper.sightings", why));
+        }
+        self.http.check()
+    }
+}

@@ -28,6 +28,18 @@ const KEYS: [(&str, &[&str]); 12] = [
     ("pulsar.system_cursors", &["additionalSystemCursorNames"]),
 ];
 
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error("{0:?} is an address, which this setting does not take")]
+    Address(String),
+    #[error("{0:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")]
+    NotANumber(String),
+    #[error("{0:?} is negative; write a number of seconds, or 0")]
+    Negative(String),
+    #[error(transparent)]
+    Store(#[from] TargetError),
+}
+
 /// Applies the file's settings to the keys that neither the configuration file nor the environment sets.
 ///
 /// # Errors
@@ -67,7 +79,7 @@ fn would_change(config: &ProcessConfig, key: &str, value: &str, local: Option<&S
         || serde_json::to_value(changed).ok() != serde_json::to_value(config).ok()
 }
 
-fn set_key(config: &mut ProcessConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
+fn set_key(config: &mut ProcessConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), ValueError> {
     // Only brokers read these stores. The address is refused later, unless --from replaces it with a broker's.
     if ["oxia:", "rocksdb:", "etcd:"]
         .iter()
@@ -77,24 +89,19 @@ fn set_key(config: &mut ProcessConfig, key: &str, value: &str, local: Option<&St
             "pulsar.metadata" => config.pulsar.metadata = Some(value.into()),
             "pulsar.configuration_metadata" => config.pulsar.configuration_metadata = Some(value.into()),
             "pulsar.bookkeeper_metadata" => config.pulsar.bookkeeper_metadata = Some(value.into()),
-            _ => return Err(format!("{value:?} is an address, which this setting does not take")),
+            _ => return Err(ValueError::Address(value.to_owned())),
         }
         return Ok(());
     }
-    let address = || StoreAddress::parse(value).map_err(|e| e.to_string());
+    let address = || StoreAddress::parse(value);
     // A store that equals the file's local store must follow --from, which may reach it under another name.
     let is_local = |address: &StoreAddress| local.is_some_and(|local| local.is_same_store(address));
     let has_root = config.is_explicit("pulsar.ledgers_root");
-    let number = || {
-        value.parse::<i64>().map_err(|_| {
-            format!("{value:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")
-        })
-    };
+    let number = || value.parse::<i64>().map_err(|_| ValueError::NotANumber(value.to_owned()));
     let pulsar = &mut config.pulsar;
     match key {
         "every" => {
-            let seconds = u64::try_from(number()?)
-                .map_err(|_| format!("{value:?} is negative; write a number of seconds, or 0"))?;
+            let seconds = u64::try_from(number()?).map_err(|_| ValueError::Negative(value.to_owned()))?;
             config.every = (seconds > 0).then(|| Duration::from_secs(seconds));
         }
         "limits.metadata_rate" => {
@@ -104,7 +111,7 @@ fn set_key(config: &mut ProcessConfig, key: &str, value: &str, local: Option<&St
         "pulsar.configuration_metadata" => {
             config.pulsar.configuration_metadata = (!is_local(&address()?)).then(|| value.into())
         }
-        "pulsar.bookkeeper_metadata" => match StoreAddress::parse_bookkeeper(value).map_err(|e| e.to_string())? {
+        "pulsar.bookkeeper_metadata" => match StoreAddress::parse_bookkeeper(value)? {
             (store, root) if local.is_some_and(|local| local.is_same_node(&pulsar.ledgers_root, &store, &root)) => {}
             (store, _) if !is_local(&store) => config.pulsar.bookkeeper_metadata = Some(value.into()),
             (_, root) if !has_root => pulsar.ledgers_root = root,

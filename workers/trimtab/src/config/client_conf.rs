@@ -73,7 +73,7 @@ impl ClientConf<'_> {
             }
             return Ok(());
         };
-        let invalid = |why: String| self.error("authParams", why);
+        let invalid = |why| self.error("authParams", why);
         let has_token_file = config.is_explicit("pulsar.token_file");
         match plugin.trim_start_matches("org.apache.pulsar.client.impl.auth.").trim_start_matches("oauth2.") {
             "AuthenticationDisabled" => {}

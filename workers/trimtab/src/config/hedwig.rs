@@ -95,3 +95,44 @@ impl HedwigSettings {
         }
     }
 }
+
+impl Section for HedwigSettings {
+    fn system(&self) -> &'static Profile {
+        HEDWIG
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn address(&self) -> Option<&str> {
+        self.metadata.as_deref()
+    }
+
+    fn take_address(&mut self, from: &str) -> bool {
+        let Some(address) = from.strip_prefix("hedwig+") else { return false };
+        self.metadata = Some(address.into());
+        true
+    }
+
+    fn servers(&self, address: &str) -> (Vec<String>, String) {
+        (hosts_of(address), format!("{}/{}", self.prefix, self.region))
+    }
+
+    fn secret_files(&self) -> Vec<(&'static str, &Option<InputPath>)> {
+        vec![
+            ("hedwig.zk_digest_file", &self.zk_digest_file),
+            ("hedwig.zk_sasl_file", &self.zk_sasl_file),
+            ("hedwig.zk_key_file", &self.zk_key_file),
+        ]
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        // An attachment must end within the 30 s of a shutdown.
+        let wait = self.first_delivery;
+        if !(Duration::from_secs(1)..=Duration::from_secs(20)).contains(&wait) {
+            return Err(Invalid::of("hedwig.first_delivery", format!("is {wait:?}; set a duration from 1 s to 20 s")));
+        }
+        Ok(())
+    }
+}

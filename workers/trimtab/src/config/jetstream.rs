@@ -79,3 +79,51 @@ pub(crate) struct AccountSettings {
     /// Prefix of the connection's inbox subjects.
     pub(crate) inbox_prefix: Option<String>,
 }
+
+impl Section for JetStreamSettings {
+    fn system(&self) -> &'static Profile {
+        JETSTREAM
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn address(&self) -> Option<&str> {
+        self.url.as_deref()
+    }
+
+    fn take_address(&mut self, from: &str) -> bool {
+        let is_nats = ["nats://", "tls://"].iter().any(|scheme| from.starts_with(scheme));
+        if is_nats {
+            self.url = Some(from.into());
+        }
+        is_nats
+    }
+
+    fn servers(&self, address: &str) -> (Vec<String>, String) {
+        (address.split(',').map(|url| url.trim().to_owned()).collect(), self.domain.clone().unwrap_or_default())
+    }
+
+    fn secret_files(&self) -> Vec<(&'static str, &Option<InputPath>)> {
+        let accounts = self.accounts.iter().flat_map(|account| {
+            [
+                ("jetstream.accounts.password_file", &account.password_file),
+                ("jetstream.accounts.nkey_file", &account.nkey_file),
+                ("jetstream.accounts.creds_file", &account.creds_file),
+            ]
+        });
+        [("jetstream.token_file", &self.token_file), ("jetstream.key_file", &self.key_file)]
+            .into_iter()
+            .chain(accounts)
+            .collect()
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        if self.probe > Duration::from_secs(8) || self.probe < Duration::from_secs(2) {
+            let probe = self.probe;
+            return Err(Invalid::of("jetstream.probe", format!("is {probe:?}; set a duration from 2 s to 8 s")));
+        }
+        Ok(())
+    }
+}

@@ -156,3 +156,27 @@ impl PulsarSettings {
         }
     }
 }
+
+impl Section for PulsarSettings {
+    fn system(&self) -> &'static Profile {
+        PULSAR
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn address(&self) -> Option<&str> {
+        self.metadata.as_deref()
+    }
+
+    fn secret_files(&self) -> Vec<(&'static str, &Option<InputPath>)> {
+        vec![
+            ("pulsar.token_file", &self.token_file),
+            ("pulsar.key_file", &self.key_file),
+            ("pulsar.zk_digest_file", &self.zk_digest_file),
+            ("pulsar.zk_sasl_file", &self.zk_sasl_file),
+            ("pulsar.zk_key_file", &self.zk_key_file),
+        ]
+    }
+}

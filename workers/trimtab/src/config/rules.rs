@@ -11,7 +11,7 @@ use trimtab_runtime::values::field;
 use trimtab_targets::pulsar::topic_policies_file;
 
 use super::validate::Invalid;
-use super::{ConfigError, ProcessConfig, System, parse_bytes, schema};
+use super::{ConfigError, ProcessConfig, parse_bytes, schema};
 
 /// One entry of `[[rules]]`, before it is compiled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -143,7 +143,7 @@ impl ProcessConfig {
     pub(crate) fn policy(&self) -> Result<Policy, ConfigError> {
         let policy = self.compile_policy().map_err(|invalid| ConfigError(invalid.message))?;
         // Only a scan needs the file, and it reports one that is invalid.
-        let file = self.pulsar.topic_policies_file.as_deref().filter(|_| self.system == System::Pulsar);
+        let file = self.pulsar.topic_policies_file.as_deref().filter(|_| self.system == PULSAR);
         let listed = file.and_then(|file| topic_policies_file(&Input::TopicPolicies.read_text(file).ok()?).ok());
         Ok(trimtab_policy::internal::expect_topics(policy, listed.unwrap_or_default().into_keys().collect()))
     }
@@ -152,7 +152,7 @@ impl ProcessConfig {
         let mut rules =
             self.rules.iter().enumerate().map(|(index, rule)| rule.compile(index)).collect::<Result<Vec<_>, _>>()?;
         let load = self.load_settings(&rules)?;
-        if self.system == System::Bookkeeper {
+        if self.system == BOOKKEEPER {
             // Rules for the cluster's topics also apply to their ledgers.
             for rule in rules.iter_mut().filter(|rule| rule.target.as_ref() == Some(&self.pulsar.name)) {
                 rule.target = Some(self.bookkeeper.name.clone());

@@ -19,7 +19,7 @@ use super::types::Address;
 use super::{
     BookkeeperSettings, BusSettings, Caps, ConfigError, ConsoleConfig, FollowConfig, HedwigSettings, HttpSettings,
     JetStreamSettings, KeySettings, Limits, NotifySettings, OAuth2Config, PulsarSettings, RuleSettings, RunMode,
-    System, TelemetrySettings, nats_context, schema,
+    TelemetrySettings, nats_context, schema,
 };
 
 /// The configuration of one process. Unknown keys are errors.
@@ -41,8 +41,9 @@ pub(crate) struct ProcessConfig {
     pub(crate) follow: FollowConfig,
     /// The system that this process works on. `bookkeeper` selects the orphan ledgers of the Pulsar cluster. To
     /// work on several systems or clusters, use `[targets]`.
-    #[schemars(with = "schema::Choice<System>")]
-    pub(crate) system: System,
+    #[serde(deserialize_with = "super::sections::deserialize_system")]
+    #[schemars(schema_with = "super::sections::system_schema")]
+    pub(crate) system: &'static Profile,
     /// The Pulsar cluster. The `default_*` keys must equal the brokers' settings; `--broker-conf` reads them from
     /// `broker.conf`.
     pub(crate) pulsar: PulsarSettings,
@@ -85,7 +86,7 @@ pub(crate) struct ProcessConfig {
     pub(crate) telemetry: TelemetrySettings,
     /// Notifications about upcoming actions.
     pub(crate) notify: NotifySettings,
-    /// The files of the [audit log](audit-log.md).
+    /// The files of the [audit log](operations.md#audit-log).
     pub(crate) audit: AuditConfig,
     /// A token written into `client.conf`.
     #[serde(skip)]
@@ -115,6 +116,20 @@ pub(crate) struct ProcessConfig {
     pub(super) explicit: BTreeSet<String>,
 }
 
+/// The registration of the systems: an array of their sections, as in `systems!(&config)`. Each must implement
+/// [`Section`] and, for the wiring, `Target`.
+macro_rules! systems {
+    ($($config:tt)+) => {
+        [
+            $($config)+.pulsar,
+            $($config)+.bookkeeper,
+            $($config)+.hedwig,
+            $($config)+.jetstream,
+        ]
+    };
+}
+pub(crate) use systems;
+
 impl ProcessConfig {
     /// Whether the store is on NATS servers that other processes share.
     pub(crate) fn has_shared_store(&self) -> bool {
@@ -128,26 +143,17 @@ impl ProcessConfig {
 
     /// The name of the selected target in events, the audit log and rules.
     pub(crate) fn target(&self) -> &str {
-        match self.system {
-            System::Pulsar => &self.pulsar.name,
-            System::Hedwig => &self.hedwig.name,
-            System::Bookkeeper => &self.bookkeeper.name,
-            System::JetStream => &self.jetstream.name,
-        }
+        self.section(self.system).name()
     }
 
     /// The name of the target's cluster. Targets of one cluster share the metadata rate limit and the protections.
     pub(crate) fn cluster(&self) -> &str {
-        match self.system {
-            System::Pulsar | System::Bookkeeper => &self.pulsar.name,
-            System::Hedwig => &self.hedwig.name,
-            System::JetStream => &self.jetstream.name,
-        }
+        self.section(self.system.cluster()).name()
     }
 
     /// Whether a scan makes brokers load topics, and so must wait for the guard of the protections as an action does.
     pub(crate) fn wakes_namespaces(&self) -> bool {
-        self.system == System::Pulsar && self.pulsar.scan_calls_brokers()
+        self.system == PULSAR && self.pulsar.scan_calls_brokers()
     }
 
     /// Applies `--nats`, if it is given.
@@ -166,11 +172,6 @@ impl ProcessConfig {
         BusLimits::new(self.nats.profile, self.nats.sizes, self.nats.max_ack_pending)
     }
 
-    /// Whether a resource name can belong to this target.
-    pub(crate) fn accepts_name(&self, name: &str) -> bool {
-        self.system.accepts_name(name)
-    }
-
     /// Whether the file has more targets than this one, even if `--target` leaves them out.
     pub(crate) fn has_other_targets(&self) -> bool {
         !self.other_targets().is_empty()
@@ -186,11 +187,6 @@ impl ProcessConfig {
         self.named.is_some() || self.is_selected
     }
 
-    /// The name that the target would have with another system.
-    pub(crate) fn target_of(&self, system: System) -> String {
-        ProcessConfig { system, ..self.clone() }.target().to_owned()
-    }
-
     /// The name of the `[targets.NAME]` section. Output and gauges name the target only if there is one.
     pub(crate) fn section_name(&self) -> Option<&str> {
         self.named.as_ref().map(|_| self.target())
@@ -199,15 +195,16 @@ impl ProcessConfig {
     /// Switches from Pulsar to its orphan ledgers if `target` is their name, so that a plan or an undo does not need
     /// `--kind orphan`.
     pub(crate) fn select_orphans_if_named(&mut self, target: &str) {
-        if !self.has_fixed_system() && self.system == System::Pulsar && target == self.bookkeeper.name {
-            self.system = System::Bookkeeper;
+        if !self.has_fixed_system() && self.system == PULSAR && target == self.bookkeeper.name {
+            self.system = BOOKKEEPER;
         }
     }
 
     /// Switches to the system that a resource name shows. A named target keeps its system.
     pub(crate) fn select_system_of(&mut self, name: &str) {
-        if !self.has_fixed_system() && !self.accepts_name(name) {
-            self.system = System::of_subject(name).unwrap_or(self.system);
+        if !self.has_fixed_system() && !self.system.accepts_name(name) {
+            self.system =
+                self.sections().map(Section::system).find(|one| one.accepts_name(name)).unwrap_or(self.system);
         }
     }
 

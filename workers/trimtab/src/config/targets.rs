@@ -2,19 +2,20 @@
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
 use trimtab_policy::PolicyConfig;
 
 use super::document::{Node, Shape, Table, quotable};
 use super::validate::Invalid;
-use super::{ConfigError, ProcessConfig, System, paths};
+use super::{ConfigError, ProcessConfig, paths};
 
 /// Keys that describe a target's section, and are not settings.
 pub(super) const SECTION_KEYS: [&str; 3] = ["cluster", "broker_conf", "client_conf"];
 
 /// Keys that only a target may set. Sharing them would send one cluster's credentials to another, or let one list of
 /// rules hide a rule of the other that keeps data.
-const OWN_KEYS: [&str; 6] = ["system", "pulsar", "bookkeeper", "hedwig", "jetstream", "rules"];
+fn own_keys() -> Vec<&'static str> {
+    [vec!["system"], system_names(), vec!["rules"]].concat()
+}
 
 /// Top-level keys that are defaults for all targets. All other top-level keys belong to the process.
 const DEFAULT_KEYS: [&str; 7] = ["every", "follow", "limits", "caps", "protect", "age_rule", "decision_valid"];
@@ -43,7 +44,7 @@ pub(crate) struct OtherTarget {
 /// Builds the configuration of each target, in order of name. `shared` has the top-level keys without `targets`.
 pub(super) fn expand(shared: &Table, targets: &Node) -> Result<Vec<ProcessConfig>, ConfigError> {
     let sections = sections_of(targets)?;
-    if let Some(key) = OWN_KEYS.iter().find(|key| shared.contains_key(**key)) {
+    if let Some(key) = own_keys().iter().find(|key| shared.contains_key(**key)) {
         return Err(shared[*key].origin.error(format!(
             "{key} is set at the top level of a configuration with [targets]; move it to targets.NAME.{key}, also in \
              TRIMTAB_ variables"
@@ -97,7 +98,7 @@ fn complete(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)])
     let cluster = take_text(&mut own, "cluster")?;
     if let Some(cluster) = &cluster {
         inherit_cluster(&mut own, system, cluster, all)?;
-    } else if system == System::Bookkeeper {
+    } else if system == BOOKKEEPER {
         check_separate_cluster(&own, all)?;
     }
     let named = Named {
@@ -105,14 +106,15 @@ fn complete(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)])
         client_conf: take_path(&mut own, "client_conf")?,
         others: Vec::new(),
     };
-    if let Some(key) = own.keys().map(String::as_str).find(|key| !OWN_KEYS.contains(key) && !DEFAULT_KEYS.contains(key))
+    if let Some(key) =
+        own.keys().map(String::as_str).find(|key| !own_keys().contains(key) && !DEFAULT_KEYS.contains(key))
     {
-        let allowed = [&OWN_KEYS[..], &DEFAULT_KEYS, &SECTION_KEYS].concat().join(", ");
+        let allowed = [&own_keys()[..], &DEFAULT_KEYS, &SECTION_KEYS].concat().join(", ");
         return Err(Invalid::of(key, format!("is not a key of a target; a target accepts {allowed}")));
     }
-    set_name(&mut own, section_of(system), name)?;
+    set_name(&mut own, system.name, name)?;
     let mut root = shared.clone();
-    if system != System::Pulsar {
+    if system != PULSAR {
         root.remove("follow");
     }
     root.entry("protect".to_owned()).or_insert_with(default_protections);
@@ -120,22 +122,12 @@ fn complete(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)])
     Ok((root, named))
 }
 
-fn system_of(section: &Table) -> Result<System, Invalid> {
-    let choices = "pulsar, bookkeeper, hedwig or jetstream";
+fn system_of(section: &Table) -> Result<&'static Profile, Invalid> {
+    let choices = system_choices();
     let system =
         section.get("system").ok_or_else(|| Invalid::of("system", format!("is not set; set it to {choices}")))?;
     let text = system.text().ok_or_else(|| Invalid::of("system", "must be a string, as in system = \"pulsar\""))?;
-    System::deserialize(serde_json::Value::from(text))
-        .map_err(|_| Invalid::of("system", format!("is {text:?}; set it to {choices}")))
-}
-
-fn section_of(system: System) -> &'static str {
-    match system {
-        System::Pulsar => "pulsar",
-        System::Bookkeeper => "bookkeeper",
-        System::Hedwig => "hedwig",
-        System::JetStream => "jetstream",
-    }
+    find_system(text).ok_or_else(|| Invalid::of("system", format!("is {text:?}; set it to {choices}")))
 }
 
 fn take_text(section: &mut Table, key: &str) -> Result<Option<String>, Invalid> {
@@ -150,12 +142,11 @@ fn take_path(section: &mut Table, key: &str) -> Result<Option<PathBuf>, Invalid>
 }
 
 /// Gives an orphan target the addresses, credentials, rules, protections and rate limits of its Pulsar cluster.
-fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, Table)]) -> Result<(), Invalid> {
-    if system != System::Bookkeeper {
+fn inherit_cluster(own: &mut Table, system: &Profile, name: &str, all: &[(String, Table)]) -> Result<(), Invalid> {
+    if system != BOOKKEEPER {
         return Err(Invalid::of("cluster", "applies only to system = \"bookkeeper\"; remove it"));
     }
-    let is_cluster =
-        |(other, section): &&(String, Table)| other == name && system_of(section).ok() == Some(System::Pulsar);
+    let is_cluster = |(other, section): &&(String, Table)| other == name && system_of(section).ok() == Some(PULSAR);
     let (_, cluster) = all.iter().find(is_cluster).ok_or_else(|| {
         Invalid::of("cluster", format!("is {name:?}; set it to the name of a target with system = \"pulsar\""))
     })?;
@@ -175,7 +166,7 @@ fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, 
 /// An orphan target without `cluster` has none of a Pulsar target's rules and protections. Addresses can be written in
 /// many ways, so it must state that it belongs to another cluster.
 fn check_separate_cluster(own: &Table, all: &[(String, Table)]) -> Result<(), Invalid> {
-    let Some((pulsar, _)) = all.iter().find(|(_, section)| system_of(section).ok() == Some(System::Pulsar)) else {
+    let Some((pulsar, _)) = all.iter().find(|(_, section)| system_of(section).ok() == Some(PULSAR)) else {
         return Ok(());
     };
     let name = own.get("pulsar").and_then(|section| section.get("name")?.text());
@@ -236,12 +227,12 @@ fn check_together(configs: &[ProcessConfig]) -> Result<(), Invalid> {
             ));
         }
         let has_same_metadata = |other: &&ProcessConfig| {
-            other.system == System::Pulsar
+            other.system == PULSAR
                 && other.cluster() != config.cluster()
                 && other.pulsar.metadata.is_some()
                 && other.pulsar.metadata == config.pulsar.metadata
         };
-        if let Some(cluster) = configs.iter().find(has_same_metadata).filter(|_| config.system == System::Bookkeeper) {
+        if let Some(cluster) = configs.iter().find(has_same_metadata).filter(|_| config.system == BOOKKEEPER) {
             let cluster = cluster.target();
             return Err(Invalid::at(
                 name,

@@ -7,11 +7,11 @@ use trimtab_state::sightings::KEPT;
 use trimtab_targets::pulsar::CANNOT_FOLLOW;
 
 use super::nats_access::check_domain;
-use super::{ConfigError, ProcessConfig, System};
+use super::{ConfigError, ProcessConfig};
 
 /// An invalid setting. The loader finds its line by the key.
 #[derive(Debug)]
-pub(super) struct Invalid {
+pub(crate) struct Invalid {
     pub(super) key: String,
     pub(super) message: String,
 }
@@ -57,13 +57,9 @@ impl ProcessConfig {
         };
         check_fraction("max_share", self.caps.max_share)?;
         check_fraction("max_shrink", self.caps.max_shrink)?;
-        let names = [
-            ("pulsar", &self.pulsar.name),
-            ("hedwig", &self.hedwig.name),
-            ("bookkeeper", &self.bookkeeper.name),
-            ("jetstream", &self.jetstream.name),
-        ];
-        for (system, name) in names {
+        for section in self.sections() {
+            section.check()?;
+            let (system, name) = (section.system().name, section.name());
             if name.is_empty() || !name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-') {
                 return Err(Invalid::of(
                     format!("{system}.name"),
@@ -78,20 +74,8 @@ impl ProcessConfig {
                 format!("and pulsar.name are both {:?}; they must differ", self.pulsar.name),
             ));
         }
-        if !(2..=KEPT as u32).contains(&self.bookkeeper.sightings) {
-            let why = format!("bookkeeper.sightings is {}; set a number from 2 to {KEPT}", self.bookkeeper.sightings);
-            return Err(Invalid::at("bookkeeper.sightings", why));
-        }
-        if self.jetstream.probe > Duration::from_secs(8) || self.jetstream.probe < Duration::from_secs(2) {
-            let probe = self.jetstream.probe;
-            return Err(Invalid::of("jetstream.probe", format!("is {probe:?}; set a duration from 2 s to 8 s")));
-        }
-        // An attachment must end within the 30 s of a shutdown.
-        let wait = self.hedwig.first_delivery;
-        if !(Duration::from_secs(1)..=Duration::from_secs(20)).contains(&wait) {
-            return Err(Invalid::of("hedwig.first_delivery", format!("is {wait:?}; set a duration from 1 s to 20 s")));
-        }
-        if self.follow.enabled && self.system != System::Pulsar {
+
+        if self.follow.enabled && self.system != PULSAR {
             let why = "follow.enabled is supported only for Pulsar, whose ZooKeeper metadata reports changes; \
                        remove it and set every";
             return Err(Invalid::at("follow.enabled", why));
@@ -118,7 +102,7 @@ impl ProcessConfig {
         }
         self.audit.check()?;
         self.bus_limits().check()?;
-        self.bookkeeper.http.check()?;
+
         self.nats
             .domain
             .as_deref()

@@ -14,7 +14,6 @@ use serde::Deserialize;
 use serde_json::json;
 use trimtab_console::{bearer, constant_time_eq};
 use trimtab_events::{Protection, Scope, Trigger};
-use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
 use trimtab_state::internal::NameCheck;
@@ -28,7 +27,7 @@ use super::error_response;
 pub(crate) struct TargetHooks {
     pub(crate) name: String,
     pub(crate) cluster: String,
-    pub(crate) system: System,
+    pub(crate) system: &'static Profile,
     /// The target has a `[targets.NAME]` section, so its protections apply to no other system.
     pub(crate) is_named: bool,
     pub(crate) triggers: Option<Triggers>,
@@ -206,8 +205,8 @@ async fn post_trim(State(all): Targets, Query(selection): Query<Selection>, body
     let scan = async {
         let mut selected = selection.of(&all)?;
         // A cluster's topics are trimmed by its Pulsar target, not by its orphan target.
-        if selected.iter().any(|one| one.system != System::Bookkeeper) {
-            selected.retain(|one| one.system != System::Bookkeeper);
+        if selected.iter().any(|one| one.system.part_of.is_none()) {
+            selected.retain(|one| one.system.part_of.is_none());
         }
         let triggers: Vec<_> = selected.into_iter().filter_map(|one| one.triggers.clone()).collect();
         let scope = Scope { topic: Some(trim.topic.clone()), ..Scope::default() };

@@ -14,8 +14,8 @@ use trimtab_state::internal::{Blocked, Guard, GuardedTarget, NameCheck, Remember
 use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
+use crate::config::ProcessConfig;
 use crate::config::client_conf::split_hosts;
-use crate::config::{ProcessConfig, System};
 use crate::error::describe_error;
 use crate::http::Check;
 use crate::wiring::systems::target_for;
@@ -39,24 +39,12 @@ pub(crate) fn open_guard(config: &ProcessConfig, store: Arc<dyn Store>, access: 
 
 pub(crate) fn guarded_target(config: &ProcessConfig) -> GuardedTarget {
     let others = config.other_targets().iter().map(|other| other.name.clone()).collect();
-    GuardedTarget { name: config.cluster().to_owned(), system: config.system, addresses: addresses(config), others }
-}
-
-/// Each address includes what separates the clusters behind one server.
-fn addresses(config: &ProcessConfig) -> BTreeSet<String> {
-    let (address, part) = match config.system {
-        System::Pulsar | System::Bookkeeper => (config.pulsar.metadata.as_deref(), String::new()),
-        System::Hedwig => {
-            (config.hedwig.metadata.as_deref(), format!("{}/{}", config.hedwig.prefix, config.hedwig.region))
-        }
-        System::JetStream => (config.jetstream.url.as_deref(), config.jetstream.domain.clone().unwrap_or_default()),
-    };
-    let Some(address) = address.map(wiring::without_credentials) else { return BTreeSet::new() };
-    let servers = match config.system {
-        System::JetStream => address.split(',').map(|url| url.trim().to_owned()).collect(),
-        System::Pulsar | System::Bookkeeper | System::Hedwig => split_hosts(&address).unwrap_or(vec![address]),
-    };
-    servers.iter().map(|server| format!("{server} {part}").trim().to_owned()).collect()
+    GuardedTarget {
+        name: config.cluster().to_owned(),
+        system: config.system,
+        addresses: config.cluster_addresses(),
+        others,
+    }
 }
 
 impl Process {
@@ -78,30 +66,26 @@ impl Process {
     /// The readiness check `protections`.
     pub(crate) fn protections_check(&self) -> Check {
         let guard = self.guard.clone();
-        let find = move || {
+        Check::new("protections", move || {
             let (guard, reader) = (guard.clone(), guard.clone());
             async move {
                 // Reading many protections can take longer than a probe may. The next probe then has the result.
                 let read = tokio::spawn(async move { reader.check().await });
                 let _ = tokio::time::timeout(response_timeout(Duration::from_secs(1)), read).await;
-                guard.last_check().map_err(|blocked| blocked.to_string())
+                Ok(guard.last_check()?)
             }
-            .boxed()
-        };
-        Check { name: "protections", find: Arc::new(find) }
+        })
     }
 
     /// Looks for the name of a new protection in the cluster. Uses its own connection, which loads no user topic.
     pub(crate) async fn check_protected_name(&self, subject: &str) -> NameCheck {
         let mut config = self.config.clone();
         config.pulsar.ask_brokers = false;
-        if config.system == System::Bookkeeper {
-            config.system = System::Pulsar;
-        }
+        config.system = config.system.cluster();
         let check = async {
             anyhow::ensure!(config.system.accepts_name(subject), "the name belongs to another system");
             anyhow::ensure!(
-                target_for(config.system).is_configured(&config),
+                config.is_configured(config.system),
                 "no address is configured; give one with --config FILE"
             );
             let inventory = wiring::connect_target(&config, None).await?.inventory;

@@ -6,7 +6,7 @@ use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
 
 use super::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use super::tls::read_certificates;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::Usage;
 
 /// The number of bookies that a read-only command queries concurrently.
@@ -14,7 +14,7 @@ pub(crate) const CONCURRENT_BOOKIES: usize = 8;
 
 /// Connects to BookKeeper's metadata. No bookie is contacted yet.
 pub(crate) async fn connect_bookies(config: &ProcessConfig) -> anyhow::Result<Arc<BookieCluster>> {
-    if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
+    if config.system.cluster() != PULSAR {
         anyhow::bail!(Usage("bookies are found through a Pulsar cluster; give --from zk://HOST:PORT".to_owned()));
     }
     require_store(config, "bookies are found through their registrations in BookKeeper's metadata")?;

@@ -7,7 +7,7 @@ use trimtab_events::secret::{Secret, SecretUrl};
 
 use crate::config::nats_access::{Access, Login, check_domain};
 use crate::config::types::convert;
-use crate::config::{AccountSettings, ProcessConfig, System, secret};
+use crate::config::{AccountSettings, ProcessConfig, secret};
 use crate::error::Usage;
 
 /// The connection to one account of the target.
@@ -65,7 +65,7 @@ pub(super) fn bus(config: &ProcessConfig, url: &str) -> anyhow::Result<NatsSetti
     let context = given.context.iter().filter(|context| context.address().is_none_or(|address| is_bus(&address)));
     let flags: Vec<Access> = [&given.access].into_iter().chain(context).cloned().collect();
     let has_domain = |sources: &[Access]| sources.iter().any(|source| source.domain.is_some());
-    let jetstream = config.system == System::JetStream && !config.has_other_targets();
+    let jetstream = config.system == JETSTREAM && !config.has_other_targets();
     if jetstream && has_domain(&flags) && !has_domain(&stored) {
         let why = "the JetStream domain of --js-domain or --context could be the target's or the bus's, and the bus \
              stores the protections; set nats.domain to the bus's domain, or use jetstream.domain instead of the \

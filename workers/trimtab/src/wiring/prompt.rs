@@ -28,7 +28,7 @@ impl Prompter<'_> {
         &mut self,
         question: &str,
         proposed: &str,
-        read: impl Fn(&str) -> Result<T, String>,
+        read: impl Fn(&str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let attempts = if self.is_interactive { MAX_ATTEMPTS } else { 1 };
         let mut last = String::new();
@@ -51,7 +51,7 @@ impl Prompter<'_> {
             match read(answer) {
                 Ok(value) => return Ok(value),
                 Err(why) if self.is_interactive => eprintln!("  {why}"),
-                Err(why) => last = why,
+                Err(why) => last = why.to_string(),
             }
         }
         anyhow::bail!(Usage(format!("no valid answer to {question:?}: {last}; nothing was written")))
@@ -61,7 +61,7 @@ impl Prompter<'_> {
         self.ask(question, if proposed { "yes" } else { "no" }, |answer| match answer {
             "y" | "yes" => Ok(true),
             "n" | "no" => Ok(false),
-            other => Err(format!("{other:?} is neither yes nor no")),
+            other => Err(anyhow::anyhow!("{other:?} is neither yes nor no")),
         })
     }
 
@@ -69,7 +69,7 @@ impl Prompter<'_> {
     pub(crate) fn ask_path(
         &mut self,
         question: &str,
-        read: impl Fn(&str) -> Result<(), String>,
+        read: impl Fn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<String>> {
         match self.ask_optional(question, read)? {
             Some(path) if !path.starts_with('~') => Ok(Some(std::path::absolute(path)?.display().to_string())),
@@ -81,7 +81,7 @@ impl Prompter<'_> {
     pub(crate) fn ask_optional(
         &mut self,
         question: &str,
-        read: impl Fn(&str) -> Result<(), String>,
+        read: impl Fn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<String>> {
         self.ask(question, "", |answer| match answer {
             "" => Ok(None),
@@ -90,35 +90,37 @@ impl Prompter<'_> {
     }
 }
 
-pub(crate) fn check_duration(text: &str) -> Result<(), String> {
-    trimtab_runtime::values::parse_duration(text).map(drop)
+pub(crate) fn check_duration(text: &str) -> anyhow::Result<()> {
+    trimtab_runtime::values::parse_duration(text).map(drop).map_err(|why| Usage(why).into())
 }
 
-pub(crate) fn check_readable(text: &str) -> Result<(), String> {
-    Input::Secret.read(text.as_ref()).map(drop).map_err(|e| e.to_string())
+pub(crate) fn check_readable(text: &str) -> anyhow::Result<()> {
+    Ok(Input::Secret.read(text.as_ref()).map(drop)?)
 }
 
-pub(crate) fn check_zk_address(text: &str) -> Result<(), String> {
-    Connection::parse(text).map(drop).map_err(|e| e.to_string())
+pub(crate) fn check_zk_address(text: &str) -> anyhow::Result<()> {
+    Ok(Connection::parse(text).map(drop)?)
 }
 
-pub(crate) fn check_http_url(text: &str) -> Result<(), String> {
+pub(crate) fn check_http_url(text: &str) -> anyhow::Result<()> {
     let is_valid = |url: reqwest::Url| matches!(url.scheme(), "http" | "https") && url.host_str().is_some();
     match reqwest::Url::parse(text).is_ok_and(is_valid) {
         true => Ok(()),
-        false => {
-            Err(format!("{:?} is not an address; expected http://host:port or https://host:port", SecretUrl::new(text)))
-        }
+        false => Err(anyhow::anyhow!(
+            "{:?} is not an address; expected http://host:port or https://host:port",
+            SecretUrl::new(text)
+        )),
     }
 }
 
-pub(crate) fn check_nats_urls(text: &str) -> Result<(), String> {
+pub(crate) fn check_nats_urls(text: &str) -> anyhow::Result<()> {
     let is_valid = |url: &str| ["nats://", "tls://"].iter().any(|scheme| url.trim().starts_with(scheme));
     match text.split(',').all(is_valid) {
         true => Ok(()),
-        false => {
-            Err(format!("{:?} is not an address; expected nats://host:port or tls://host:port", SecretUrl::new(text)))
-        }
+        false => Err(anyhow::anyhow!(
+            "{:?} is not an address; expected nats://host:port or tls://host:port",
+            SecretUrl::new(text)
+        )),
     }
 }
 

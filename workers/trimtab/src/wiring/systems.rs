@@ -1,4 +1,4 @@
-//! The supported systems. To add one, implement [`Target`] in a new module and add a line to `register!`.
+//! Connects to the systems that `config::systems!` registers.
 
 pub(super) mod bookkeeper;
 pub(super) mod hedwig;
@@ -16,32 +16,19 @@ use trimtab_targets::snapshot::Contents;
 use trimtab_targets::{Act, Inventory, RateLimiter};
 
 use super::prompt::Prompter;
-use crate::config::{ProcessConfig, System};
+use crate::config::{ProcessConfig, systems};
 
-/// Generates the list and the exhaustive match from one table, so that neither can miss a system.
-macro_rules! register {
-    ($($system:path => $target:path,)*) => {
-        /// All systems, in the order in which `doctor` checks them.
-        pub(crate) const SYSTEMS: &[System] = &[$($system),*];
-
-        /// The implementation for `system`.
-        pub(crate) fn target_for(system: System) -> &'static dyn Target {
-            match system {
-                $($system => &$target,)*
-            }
-        }
-    };
+/// The implementation for the selected system.
+pub(crate) fn target_for(config: &ProcessConfig) -> &dyn Target {
+    let all: [&dyn Target; _] = systems!(&config);
+    all.into_iter().find(|target| target.system() == config.system).expect("every profile comes from a section")
 }
 
-register! {
-    System::Pulsar => pulsar::PulsarTarget,
-    System::Bookkeeper => bookkeeper::BookkeeperTarget,
-    System::Hedwig => hedwig::HedwigTarget,
-    System::JetStream => jetstream::JetStreamTarget,
-}
+/// An inventory that reads a file, and the time when that was taken, if it records one.
+pub(crate) type OpenSnapshot = (Arc<dyn Inventory>, Option<i64>);
 
 /// What the commands need from one system.
-pub(crate) trait Target: Sync {
+pub(crate) trait Target: Section + Sync {
     /// Opens the inventory and the actor, which also provide the checks for `doctor`. `journal` receives the state of
     /// topics before a request that could change it.
     fn connect<'a>(
@@ -58,20 +45,26 @@ pub(crate) trait Target: Sync {
         fingerprint.first().cloned()
     }
 
-    /// Whether the configuration has an address for this system. `doctor` checks every such system.
-    fn is_configured(&self, config: &ProcessConfig) -> bool;
-
     /// Specific advice from `doctor` for an error of [`Target::connect`].
     fn connection_advice(&self, _error: &anyhow::Error) -> Option<&'static str> {
         None
     }
 
     /// Whether a snapshot contains the configured cluster or region.
-    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool;
+    fn is_in_snapshot(&self, _contents: &Contents) -> bool {
+        false
+    }
 
     /// For a snapshot of something else: why it contradicts the configuration, as a clause that follows "but".
     /// `None` lets the snapshot select a Hedwig region.
-    fn snapshot_conflict(&self, config: &ProcessConfig, contents: &Contents) -> Option<String>;
+    fn snapshot_conflict(&self, _contents: &Contents) -> Option<String> {
+        Some(format!("system is {:?}", self.system().name))
+    }
+
+    /// Opens a snapshot file. `now_ms` replaces the time that it records.
+    fn open_snapshot(&self, _: &ProcessConfig, _file: &Path, _now_ms: Option<i64>) -> anyhow::Result<OpenSnapshot> {
+        anyhow::bail!(Usage(format!("{} has no snapshots; remove --snapshot", self.system().title)))
+    }
 
     /// Asks the questions of `config init` for this system, and appends its section to `out`.
     fn write_config_section(

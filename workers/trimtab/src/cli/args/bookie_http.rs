@@ -21,6 +21,6 @@ impl BookieHttpArgs {
     }
 }
 
-fn check_pattern(text: &str) -> Result<String, String> {
-    text.parse::<HostPattern>().map(|_| text.to_owned())
+fn check_pattern(text: &str) -> Result<String, Usage> {
+    text.parse::<HostPattern>().map(|_| text.to_owned()).map_err(Usage)
 }

@@ -13,7 +13,7 @@ pub struct ScanArgs {
     #[arg(long)]
     pub wait: bool,
     /// System to scan, if neither the configuration nor the scope implies it
-    #[arg(long, value_parser = ["pulsar", "hedwig", "bookkeeper", "jetstream"], help_heading = SCOPE)]
+    #[arg(long, value_parser = system_names(), help_heading = SCOPE)]
     pub system: Option<String>,
     /// The part of the cluster to scan.
     #[command(flatten)]

@@ -6,8 +6,9 @@ use clap::{Args, ValueEnum};
 
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
-use crate::cli::selection::{names, only_target, target_named};
-use crate::config::{ProcessConfig, System, broker_conf, client_conf};
+use crate::cli::selection::{only_target, target_named};
+use crate::config::selection::names;
+use crate::config::{ProcessConfig, broker_conf, client_conf};
 use crate::error::Usage;
 use crate::terminal::warn_once;
 
@@ -58,7 +59,7 @@ impl Global {
 
     /// The configuration of each selected target, in order of name. There is at least one.
     pub(crate) fn configs(&self) -> anyhow::Result<Vec<ProcessConfig>> {
-        let selected = self.select(ProcessConfig::load(self.config.as_deref())?)?;
+        let selected = self.select()?;
         if selected.len() > 1 && (self.broker_conf.is_some() || self.client_conf.is_some()) {
             anyhow::bail!(Usage(
                 "--broker-conf and --client-conf describe one cluster; add --target NAME, or set broker_conf and \
@@ -83,12 +84,12 @@ impl Global {
             }
             self.complete(config)
         };
-        self.select(ProcessConfig::load(self.config.as_deref())?)?.into_iter().map(without_access).collect()
+        self.select()?.into_iter().map(without_access).collect()
     }
 
     /// The configuration of the target that a plan or an audit record names. Reads no file of another target.
     pub(crate) fn config_of(&self, target: &str) -> anyhow::Result<ProcessConfig> {
-        self.complete(target_named(self.select(ProcessConfig::load(self.config.as_deref())?)?, target)?)
+        self.complete(target_named(self.select()?, target)?)
     }
 
     /// [`Global::process_config`] and the names of `--target`, for a command that finds the targets on the bus. Without
@@ -98,45 +99,14 @@ impl Global {
         Ok((if config.targets.is_empty() { self.complete(config) } else { self.process_config() }?, &self.target))
     }
 
-    fn select(&self, mut config: ProcessConfig) -> Result<Vec<ProcessConfig>, Usage> {
-        let mut all = std::mem::take(&mut config.targets);
-        if all.is_empty() && self.target.is_empty() {
-            return Ok(vec![config]);
-        }
-        if all.is_empty() {
-            // Without [targets], each system's section has a name.
-            let mut systems = vec![System::Pulsar, System::Bookkeeper, System::Hedwig, System::JetStream];
-            systems.sort_by_key(|system| *system != config.system);
-            for system in systems {
-                config.system = system;
-                if !all.iter().any(|other| other.target() == config.target()) {
-                    all.push(config.clone());
-                }
-            }
-        }
-        if let Some(name) = self.target.iter().find(|name| !all.iter().any(|one| one.target() == *name)) {
-            return Err(Usage(format!("the configuration has no target {name:?}; its targets are {}", names(&all))));
-        }
-        all.retain(|one| self.target.is_empty() || self.target.iter().any(|name| name == one.target()));
-        all.iter_mut().for_each(|one| one.is_selected = !self.target.is_empty());
-        Ok(all)
+    fn select(&self) -> anyhow::Result<Vec<ProcessConfig>> {
+        Ok(select(ProcessConfig::load(self.config.as_deref())?, &self.target)?)
     }
 
-    /// Applies broker.conf, client.conf and these flags.
+    /// Applies these flags.
     fn complete(&self, mut config: ProcessConfig) -> anyhow::Result<ProcessConfig> {
-        let named = config.named.clone().unwrap_or_default();
-        if let Some(file) = self.broker_conf.as_ref().or(named.broker_conf.as_ref()) {
-            broker_conf::apply(&mut config, file)?;
-        }
-        if let Some(file) = self.client_conf.as_ref().or(named.client_conf.as_ref()) {
-            client_conf::apply(&mut config, file)?;
-        }
-        config.check_credentials()?;
-        config.load_nats_contexts()?;
+        config.complete(self.broker_conf.as_deref(), self.client_conf.as_deref(), self.state_dir.as_deref())?;
         config.nats_flags = self.nats_connection.load()?;
-        config.telemetry.trace_link = config.trace_link().map(Into::into);
-        warn_once(config.choose_state_dir(self.state_dir.as_deref())?);
-        warn_once(config.zero_warnings());
         Ok(config)
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::heading::NATS;
 use crate::config::nats_access::{Access, Login, NatsFlags};
-use crate::config::{ConfigError, ProcessConfig, System, nats_context};
+use crate::config::{ConfigError, ProcessConfig, nats_context};
 
 /// The credentials and TLS settings for NATS.
 #[derive(Debug, clap::Args)]
@@ -54,14 +54,14 @@ impl NatsConnectionArgs {
 
 /// Takes the target's address from `--context` or `NATS_URL`, for a command without `--from`.
 pub(super) fn use_context_as_target(config: &mut ProcessConfig) {
-    let other_target =
-        config.is_explicit("system") || config.pulsar.metadata.is_some() || config.hedwig.metadata.is_some();
+    let other_target = config.is_explicit("system")
+        || config.sections().any(|section| section.system() != JETSTREAM && section.address().is_some());
     match config.nats_flags.context.as_ref().and_then(Access::address) {
-        Some(url) if config.system == System::JetStream || !other_target => {
-            config.system = System::JetStream;
+        Some(url) if config.system == JETSTREAM || !other_target => {
+            config.system = JETSTREAM;
             config.jetstream.url = Some(url);
         }
-        _ if config.system == System::JetStream && config.jetstream.url.is_none() => {
+        _ if config.system == JETSTREAM && config.jetstream.url.is_none() => {
             config.jetstream.url = Access::from_environment().address();
         }
         _ => {}

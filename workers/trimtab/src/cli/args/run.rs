@@ -10,7 +10,7 @@ use trimtab_runtime::values::parse_duration;
 use super::heading::{SIGNING, SOURCE};
 use super::{BusArgs, CapArgs, Global, ScopeArgs, SourceArgs};
 use crate::config::types::apply_flag;
-use crate::config::{ProcessConfig, RunMode, System};
+use crate::config::{ProcessConfig, RunMode};
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -172,14 +172,14 @@ fn apply_flags(
 ) -> anyhow::Result<Vec<ProcessConfig>> {
     source.apply_all(&mut configs)?;
     // Without a Pulsar target, the configuration's check explains why --follow is refused.
-    let has_pulsar = configs.iter().any(|config| config.system == System::Pulsar);
+    let has_pulsar = configs.iter().any(|config| config.system == PULSAR);
     for config in &mut configs {
         bus.apply(config);
         if apply {
             config.mode = RunMode::Apply;
         }
         config.every = every.or(config.every);
-        config.follow.enabled |= follow && (config.system == System::Pulsar || !has_pulsar);
+        config.follow.enabled |= follow && (config.system == PULSAR || !has_pulsar);
     }
     Ok(configs)
 }

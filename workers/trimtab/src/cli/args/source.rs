@@ -6,9 +6,9 @@ use clap::{Args, ValueEnum};
 
 use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
 use super::nats_connection;
-use crate::cli::selection::names;
+use crate::config::ProcessConfig;
+use crate::config::selection::names;
 use crate::config::types::{apply_flag, convert_all};
-use crate::config::{ProcessConfig, System};
 use crate::error::Usage;
 
 /// The kind of resource that a scan evaluates.
@@ -101,45 +101,28 @@ impl SourceArgs {
     }
 
     fn apply_flags(&self, config: &mut ProcessConfig) -> Result<(), Usage> {
-        match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
-            Some((_, Some(region))) => {
-                config.system = System::Hedwig;
-                config.hedwig.metadata = Some(region.into());
-            }
-            Some((from, None)) if ["nats://", "tls://"].iter().any(|scheme| from.starts_with(scheme)) => {
-                config.system = System::JetStream;
-                config.jetstream.url = Some(from.into());
-            }
-            Some((from, None)) => {
-                if matches!(config.system, System::Hedwig | System::JetStream) {
-                    config.system = System::Pulsar;
-                }
-                config.pulsar.metadata = Some(from.into());
-            }
+        match &self.from {
+            Some(from) => config.read_from(from),
             None if config.has_other_targets() => {}
             None => nats_connection::use_context_as_target(config),
         }
         config.nats_flags.has_target = true;
-        if config.system == System::JetStream && config.has_other_targets() {
+        if config.system == JETSTREAM && config.has_other_targets() {
             apply_flag(&mut config.jetstream.token_file, &self.token_file);
             apply_flag(&mut config.jetstream.ca_file, &self.ca_file);
-        } else if config.system == System::JetStream {
+        } else if config.system == JETSTREAM {
             let flags = &mut config.nats_flags.access;
             apply_flag(&mut flags.login.token_file, &self.token_file);
             apply_flag(&mut flags.ca_file, &self.ca_file);
         }
-        match (self.kind, config.system) {
-            (Some(Kind::Orphan), System::Pulsar) => config.system = System::Bookkeeper,
-            (Some(Kind::Topic), System::Bookkeeper) => config.system = System::Pulsar,
-            (Some(Kind::Orphan), System::Hedwig) => {
-                return Err(Usage(
-                    "--kind orphan requires a Pulsar cluster; it is not supported for Hedwig".to_owned(),
-                ));
+        match self.kind {
+            Some(Kind::Topic) => config.system = config.system.cluster(),
+            Some(Kind::Orphan) if config.system.cluster() == PULSAR => config.system = BOOKKEEPER,
+            Some(Kind::Orphan) => {
+                let title = config.system.title;
+                return Err(Usage(format!("--kind orphan requires a Pulsar cluster; it is not supported for {title}")));
             }
-            (Some(Kind::Orphan), System::JetStream) => {
-                return Err(Usage("--kind orphan requires a Pulsar cluster; NATS has no ledgers".to_owned()));
-            }
-            _ => {}
+            None => {}
         }
         apply_flag(&mut config.pulsar.configuration_metadata, &self.configuration_metadata);
         apply_flag(&mut config.pulsar.bookkeeper_metadata, &self.bookkeeper_metadata);

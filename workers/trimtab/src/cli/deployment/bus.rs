@@ -32,7 +32,7 @@ impl Deployment {
             // Deciders have no access to the store.
             let registers = matches!(role, Role::Scanner | Role::Executor);
             // A worker that lacks its --config fails to connect next. Its default name must not split the bus.
-            let has_address = |config: &ProcessConfig| target_for(config.system).is_configured(config);
+            let has_address = |config: &ProcessConfig| config.is_configured(config.system);
             if !registers || self.targets.iter().all(|target| has_address(&target.process.config)) {
                 let abandoned = async {
                     self.root.stop.cancelled().await;
@@ -66,15 +66,13 @@ impl Deployment {
         if config.has_fixed_system() {
             return None;
         }
-        let systems = [
-            (config.pulsar.metadata.is_some(), [System::Pulsar, System::Bookkeeper].as_slice()),
-            (config.hedwig.metadata.is_some(), &[System::Hedwig]),
-            (config.jetstream.url.is_some(), &[System::JetStream]),
-        ];
-        let is_chosen = |group: &[System]| config.is_explicit("system") && group.contains(&config.system);
-        let is_open = systems.iter().all(|(has_address, group)| !has_address && !is_chosen(group));
-        let served = systems.iter().filter(|(has_address, group)| is_open || *has_address || is_chosen(group));
-        Some(served.flat_map(|(_, group)| group.iter().map(|system| config.target_of(*system))).collect())
+        let is_chosen = |system: &Profile| {
+            config.address_of(system).is_some()
+                || (config.is_explicit("system") && system.cluster() == config.system.cluster())
+        };
+        let is_open = !config.sections().any(|section| is_chosen(section.system()));
+        let served = config.sections().filter(|section| is_open || is_chosen(section.system()));
+        Some(served.map(|section| section.name().to_owned()).collect())
     }
 
     /// Makes a separate decider take the events of all of `any_target_names`.

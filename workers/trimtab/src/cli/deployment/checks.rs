@@ -14,22 +14,22 @@ impl Deployment {
     /// The checks that do not depend on a target.
     pub(super) fn shared_checks(&self, status: &ProcessStatus) -> Vec<Check> {
         let (stop, first) = (self.root.stop.clone(), &self.targets[0].process);
-        let stopping = || "the process is shutting down and accepts no more work".to_owned();
+        let stopping = || anyhow::anyhow!("the process is shutting down and accepts no more work");
         let work =
-            new_check("work", move || std::future::ready(if stop.is_cancelled() { Err(stopping()) } else { Ok(()) }));
+            Check::new("work", move || std::future::ready(if stop.is_cancelled() { Err(stopping()) } else { Ok(()) }));
         let (buses, queue): (Vec<_>, _) =
             (self.targets.iter().map(|target| target.process.backends.bus.clone()).collect(), status.queue);
-        let bus = new_check("bus", move || {
+        let bus = Check::new("bus", move || {
             let buses = buses.clone();
             async move {
                 let depths = futures::future::try_join_all(buses.iter().map(|bus| bus.depth(queue)));
-                depths.await.map(drop).map_err(|e| e.to_string())
+                Ok(depths.await.map(drop)?)
             }
         });
         let (scans, target) = (first.scans.clone(), first.config.target().to_owned());
-        let store = new_check("store", move || {
+        let store = Check::new("store", move || {
             let (scans, target) = (scans.clone(), target.clone());
-            async move { scans.leader(&target).await.map(drop).map_err(|e| e.to_string()) }
+            async move { Ok(scans.leader(&target).await.map(drop)?) }
         });
         [work, bus].into_iter().chain(status.store.then_some(store)).collect()
     }
@@ -49,7 +49,7 @@ impl Target {
         let needs_credentials =
             (config.mode == RunMode::Apply && queue != Role::Scanner) || config.pulsar.scan_calls_brokers();
         let (state, credentials) = (self.state.subscribe(), Arc::new(OnceLock::new()));
-        new_check("target", move || {
+        Check::new("target", move || {
             let (state, credentials) = (state.borrow().clone(), credentials.clone());
             async move {
                 let started = state?;
@@ -57,25 +57,16 @@ impl Target {
                 let check = || credentials.get_or_init(|| CredentialsCheck::new(live.act.clone())).clone().run();
                 let accepted = OptionFuture::from(needs_credentials.then(check));
                 let (reachable, accepted) = tokio::join!(live.inventory.reachable(), accepted);
-                reachable.map_err(|e| e.to_string()).and(accepted.unwrap_or(Ok(())))
+                Ok(reachable.and(accepted.unwrap_or(Ok(())))?)
             }
         })
     }
 
     fn follow_check(&self) -> Check {
         let state = self.state.subscribe();
-        new_check("follow", move || {
+        Check::new("follow", move || {
             let state = state.borrow().clone();
-            std::future::ready(
-                state.and_then(|started| started.follow.as_ref().map_or(Ok(()), |follow| follow.check())),
-            )
+            async move { state?.follow.as_ref().map_or(Ok(()), |follow| follow.check().map_err(anyhow::Error::msg)) }
         })
     }
-}
-
-fn new_check<F>(name: &'static str, find: impl Fn() -> F + Send + Sync + 'static) -> Check
-where
-    F: Future<Output = Result<(), String>> + Send + 'static,
-{
-    Check { name, find: Arc::new(move || Box::pin(find())) }
 }

@@ -18,7 +18,7 @@ const WAIT: Duration = Duration::from_millis(500);
 pub(super) struct CredentialsCheck {
     act: Arc<dyn Act>,
     probing: Arc<Semaphore>,
-    result: Mutex<Result<(), String>>,
+    result: Mutex<Result<(), TargetError>>,
 }
 
 impl CredentialsCheck {
@@ -26,7 +26,7 @@ impl CredentialsCheck {
         Arc::new(CredentialsCheck { act, probing: Arc::new(Semaphore::new(1)), result: Mutex::new(Ok(())) })
     }
 
-    pub(super) async fn run(self: Arc<Self>) -> Result<(), String> {
+    pub(super) async fn run(self: Arc<Self>) -> Result<(), TargetError> {
         if let Ok(permit) = self.probing.clone().try_acquire_owned() {
             let (check, (done, finished)) = (self.clone(), tokio::sync::oneshot::channel());
             tokio::spawn(
@@ -46,7 +46,7 @@ impl CredentialsCheck {
     async fn probe(&self) {
         match self.act.check_credentials().await {
             Err(e) if e.class() != Class::Refused => {}
-            result => *self.result.lock() = result.map_err(|e| e.to_string()),
+            result => *self.result.lock() = result,
         }
     }
 }

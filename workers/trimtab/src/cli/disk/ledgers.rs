@@ -32,7 +32,7 @@ pub(super) async fn look_up(
     let Options { snapshot, plan, forecast_only, .. } = *options;
     let (mut table, clock) = (disk.ledger_table(), Clock::system());
     let bookie = BookieIdentity { id: disk.id(), instance_id: disk.instance_id() };
-    let plan = plan.map(|file| plan::read_plan(file).map(|document| (file, document.plan))).transpose()?;
+    let plan = plan.map(|file| read_plan(file).map(|document| (file, document.plan))).transpose()?;
     let (topics, taken_ms): (Arc<dyn Inventory>, _) = match snapshot {
         Some(file) => {
             let snapshot = Snapshot::open(file, wiring::pulsar_settings(config)?)?;

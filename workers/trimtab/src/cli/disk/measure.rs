@@ -9,7 +9,7 @@ use trimtab_runtime::clock::Clock;
 use super::bookie_conf::read_settings;
 use super::ledgers;
 use crate::cli::args::BookieFiles;
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::Usage;
 
 #[derive(Default)]
@@ -33,10 +33,10 @@ pub(super) async fn measure(
 ) -> anyhow::Result<DiskReport> {
     let measured_ms = Clock::system().now_ms();
     let mut config = config.clone();
-    if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
+    if config.system.cluster() != PULSAR {
         anyhow::bail!(Usage("a disk report needs BookKeeper's metadata; give --from zk://HOST:PORT".to_owned()));
     }
-    config.system = System::Pulsar;
+    config.system = PULSAR;
     let mut warnings = Vec::new();
     let from_file = files.bookie_conf.as_deref().map(|path| read_settings(path, &mut warnings)).transpose()?;
     let disk = tokio::task::block_in_place(|| BookieDisk::read(&files.ledger_dir)).map_err(|e| Usage(e.to_string()))?;

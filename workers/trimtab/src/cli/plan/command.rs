@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 use trimtab_state::caps::Caps;
 
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::wiring;
 
 /// Every option of this process that `apply` accepts too, without the credentials in URLs.
@@ -50,14 +50,8 @@ impl ApplyCommand {
             }
         }
         // A snapshot does not record the address of its cluster.
-        match config.system {
-            System::Hedwig if config.hedwig.metadata.is_none() => {
-                words.extend(["--from".into(), "hedwig+zk://HOST:2181".into()])
-            }
-            System::Pulsar | System::Bookkeeper if config.pulsar.metadata.is_none() => {
-                words.extend(["--from".into(), "zk://HOST:2181".into()])
-            }
-            _ => {}
+        if config.address_of(config.system).is_none() {
+            words.extend(["--from".into(), config.system.example_address.into()]);
         }
         Ok(ApplyCommand { options: words })
     }

@@ -1,4 +1,4 @@
-//! Ties a saved plan to its cluster and to the store of its protections.
+//! Tells a console how the plans that it saves are applied.
 
 use std::path::Path;
 
@@ -8,23 +8,6 @@ use trimtab_events::PlanNotes;
 use super::command::ApplyCommand;
 use crate::config::ProcessConfig;
 use crate::wiring;
-
-/// Adds what `apply` verifies before its first action. Only a plan that `is_saved` names a local directory.
-pub(super) fn record_origin(
-    notes: &mut PlanNotes,
-    config: &ProcessConfig,
-    fingerprint: &[String],
-    is_saved: bool,
-) -> std::io::Result<()> {
-    notes.nats_store = config.nats.url.is_some();
-    if let Some(directory) = config.state_dir().ok().filter(|_| is_saved && !notes.nats_store) {
-        notes.state_dir = Some(std::path::absolute(directory)?.display().to_string());
-    }
-    if fingerprint.len() > 1 || wiring::unique_identity(config, fingerprint).is_none() {
-        notes.fingerprint = fingerprint.to_vec();
-    }
-    Ok(())
-}
 
 /// The origin of the plans that a console saves.
 pub(crate) struct ConsoleOrigin {

@@ -11,7 +11,7 @@ use super::target_plan::TargetPlan;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{TargetRow, Total, describe_changes, print_target_heading, print_totals};
 use crate::cli::{Context, Exit};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 
 /// Prints the plan of the only target, or the total of several. The lists have an entry for each target.
 pub(super) fn print_result(
@@ -67,9 +67,9 @@ fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -
     match (&args.out, &args.snapshot) {
         (Some(file), _) => println!("Saved the plan. To execute it: {}", apply_line(plan, config, file)?),
         (None, Some(_)) => {
-            let scheme = if config.system == System::Hedwig { "hedwig+zk" } else { "zk" };
+            let address = config.system.example_address;
             print_unsaved(false, args, &[]);
-            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {scheme}://HOST:2181");
+            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {address}");
         }
         (None, None) => print_unsaved(plan.findings.groups.has_actions(), args, std::slice::from_ref(config)),
     }
@@ -121,7 +121,7 @@ fn write_json(
         let separator = if index == 0 { "" } else { "," };
         write!(out, "{separator}\n{{\"target\":{},\"system\":{}", json!(row.name), json!(row.system))?;
         if let Err(cause) = &row.result {
-            write!(out, r#","error":{}"#, json!(cause))?;
+            write!(out, r#","error":{}"#, json!(describe_error(cause)))?;
         }
         if let Some(plan) = plan {
             if let Some(file) = file {

@@ -5,15 +5,15 @@ use trimtab_events::Proposed;
 
 use super::Findings;
 use crate::cli::{Exit, table};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::describe_error;
 
 /// The result of one target.
 pub(crate) struct TargetRow {
     pub(crate) name: String,
-    pub(crate) system: System,
+    pub(crate) system: &'static Profile,
     /// The figures, or why the target could not be planned.
-    pub(crate) result: Result<Figures, String>,
+    pub(crate) result: anyhow::Result<Figures>,
 }
 
 pub(crate) struct Figures {
@@ -27,10 +27,10 @@ pub(crate) struct Figures {
 impl TargetRow {
     /// `exit` is the exit code that the command would have for this target alone.
     pub(crate) fn planned(config: &ProcessConfig, findings: &Findings, exit: Exit) -> TargetRow {
-        let report = &findings.planned.report;
+        let report = &findings.scanned.planned.report;
         let figures = Figures {
             proposed: report.proposed,
-            is_complete: report.complete && report.unknown == 0 && !findings.has_read_errors(),
+            is_complete: report.complete && report.unknown == 0 && !findings.scanned.has_read_errors(),
             is_over_limit: findings.exceeded_limit(config).is_some(),
             exit,
         };
@@ -38,15 +38,14 @@ impl TargetRow {
     }
 
     /// Also prints the error.
-    pub(crate) fn failed(config: &ProcessConfig, error: &anyhow::Error) -> TargetRow {
-        let (name, cause) = (config.target().to_owned(), describe_error(error));
+    pub(crate) fn failed(config: &ProcessConfig, error: anyhow::Error) -> TargetRow {
+        let (name, cause) = (config.target().to_owned(), describe_error(&error));
         eprintln!("trimtab: target {name}: {cause}");
-        TargetRow { name, system: config.system, result: Err(cause) }
+        TargetRow { name, system: config.system, result: Err(error) }
     }
 
-    /// Hedwig's metadata has no sizes.
     fn has_size(&self, figures: &Figures) -> bool {
-        self.system != System::Hedwig || figures.proposed.acts == 0
+        self.system.has_sizes() || figures.proposed.acts == 0
     }
 }
 
@@ -102,7 +101,7 @@ pub(crate) fn print_totals(rows: &[TargetRow], total: &Total) {
                 let size = if row.has_size(figures) { table::size(figures.proposed.bytes) } else { unknown() };
                 [row.name.clone(), figures.proposed.acts.to_string(), size, notes.join(", ")]
             }
-            Err(cause) => [row.name.clone(), unknown(), unknown(), table::printable(cause)],
+            Err(error) => [row.name.clone(), unknown(), unknown(), table::printable(&describe_error(error))],
         });
     }
     out.add_row([

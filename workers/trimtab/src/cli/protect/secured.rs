@@ -13,10 +13,10 @@ use trimtab_scanner::plan::Spool;
 use trimtab_state::internal::NameCheck;
 use trimtab_target_api::internal::response_timeout;
 
+use crate::api::planning::{PlanSession, ScanRequest, open_evidence_log};
 use crate::cli::Context;
-use crate::cli::planning::{PlanSession, ScanRequest, connect, open_evidence_log};
 use crate::cli::table::{print_unsecured, printable};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::error::{describe_error, unless_stopped};
 
 /// A user waits for the result.
@@ -32,10 +32,10 @@ struct Checked {
 
 /// Prints the result for one target. The protection must be stored already.
 pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject: &str, name: &NameCheck) {
-    if !matches!(config.system, System::Pulsar | System::Bookkeeper) || !config.system.accepts_name(subject) {
+    if config.system.cluster() != PULSAR || !config.system.accepts_name(subject) {
         return;
     }
-    config.system = System::Pulsar;
+    config.system = PULSAR;
     let target = config.target();
     let print_unchecked = |cause: &str| {
         println!(
@@ -70,46 +70,28 @@ pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject
 
 async fn check(context: &Context, config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
     let (stop, limit) = (context.stop.child_token(), response_timeout(TIME_LIMIT));
-    let session = PlanSession::open(std::slice::from_ref(config), false, &stop).await?;
-    let checked = {
-        let mut planning = Box::pin(plan(&session, config, pattern));
-        match tokio::time::timeout(limit, &mut planning).await {
-            Ok(checked) => checked,
-            Err(_) => {
-                // A stopped scan releases what it woke; a dropped one cannot.
-                stop.cancel();
-                planning.await.map_err(|_| anyhow::anyhow!("that takes more than {} s", limit.as_secs()))
-            }
-        }
-    };
-    session.close().await;
-    checked
+    let client = Client::of(config.clone(), &stop);
+    let mut planning = Box::pin(plan(&client, pattern));
+    if let Ok(checked) = tokio::time::timeout(limit, &mut planning).await {
+        return checked;
+    }
+    // A stopped scan releases what it woke; a dropped one cannot.
+    stop.cancel();
+    planning.await.map_err(|_| anyhow::anyhow!("that takes more than {} s", limit.as_secs()))
 }
 
-async fn plan(session: &PlanSession, config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
-    let evidence_log = open_evidence_log(std::slice::from_ref(config))?;
-    let live = unless_stopped(&session.stop, connect(config, evidence_log.as_ref())).await?;
-    let (mut spool, mut checked) = (Spool::new()?, Checked::default());
-    let request = ScanRequest {
-        config,
-        inventory: live.inventory.clone(),
-        live: Some(&live),
-        scope: &scope_of(pattern.path()),
-        now_ms: Clock::system().now_ms(),
-        explain: true,
-        spool: Some(&mut spool),
-        shows_progress: false,
-    };
-    checked.is_partial = session.scan(request).await?.0.has_read_errors();
+async fn plan(client: &Client, pattern: &Pattern) -> anyhow::Result<Checked> {
+    let mut checked = Checked::default();
     let covered = PatternSet::new(vec![(pattern.clone(), ())])?;
-    for line in spool.lines()? {
-        let item = PlanItem::from_json(&line?)?;
+    let mut each = |item: PlanItem| {
         if item.kind == "topic" && !covered.matching(&item.subject, &[]).is_empty() {
             checked.topics += u64::from(!item.subject.contains("/__change_events"));
             checked.is_partial |= not_evaluated(&item.reasons).is_some() && Advice::of(&item.reasons).is_none();
             checked.unsecured.add(&item);
         }
-    }
+    };
+    let scanned = client.scan(&scope_of(pattern.path()), false, true, &mut each).await?;
+    checked.is_partial |= scanned.has_read_errors();
     ensure!(checked.topics > 0, "no topic could be read");
     Ok(checked)
 }

@@ -16,7 +16,6 @@ use crate::cli::table::printable;
 use crate::cli::{Context, Exit};
 use crate::error::{Usage, describe_error};
 use crate::process::guarded_target;
-use crate::wiring::systems::SYSTEMS;
 use crate::wiring::{self, StoreAccess};
 
 pub(crate) async fn protect_store(
@@ -105,9 +104,9 @@ async fn accept(context: &Context, deployment: &Deployment, by: &str) -> anyhow:
     let mut guards: Vec<_> = deployment.targets.iter().map(|target| target.process.guard.clone()).collect();
     if root.config.named.is_none() {
         // Without [targets], the --from of a worker can select any system of the file.
-        for system in SYSTEMS {
+        for section in root.config.sections() {
             let mut config = root.config.clone();
-            config.system = *system;
+            config.system = section.system();
             guards.push(root.guard.for_target(guarded_target(&config)));
         }
     }

@@ -10,8 +10,9 @@ use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 
 use super::{WithStorage, interrupted_exit, with_notes};
+use crate::api::planning::{PlanSession, ScanRequest};
 use crate::cli::deployment::watch_start_up;
-use crate::cli::planning::{self, Findings, PlanSession, ScanRequest, TargetRow, Total};
+use crate::cli::planning::{self, Findings, TargetRow, Total};
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;
@@ -21,7 +22,7 @@ use crate::wiring::ConnectedTarget;
 struct Scheduled<'a> {
     config: &'a ProcessConfig,
     /// `None` until a connection succeeds.
-    live: Option<ConnectedTarget>,
+    live: Option<PlanInput>,
     /// When the next scan starts; `None` if there is none.
     due: Option<Instant>,
 }
@@ -30,7 +31,7 @@ struct Scheduled<'a> {
 pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope: &Scope) -> anyhow::Result<Exit> {
     let (stop, several) = (&context.stop, configs.len() > 1);
     let _watchdog = watch_start_up(stop, interrupted_exit(configs[0].every.is_some()), None);
-    let evidence_log = planning::open_evidence_log(configs)?;
+    let evidence_log = open_evidence_log(configs)?;
     let start = Instant::now();
     let mut targets: Vec<_> = configs.iter().map(|config| Scheduled { config, live: None, due: Some(start) }).collect();
     let mut rows: Vec<TargetRow> = Vec::new();
@@ -44,7 +45,7 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
         let scans = due.iter_mut().map(async |target| {
             let findings = target.scan(&session, evidence_log.as_ref(), scope, !several).await;
             match findings.and_then(|findings| print_findings(context, target.config, &findings, several)) {
-                Err(e) if several && !stop.is_cancelled() => Ok(TargetRow::failed(target.config, &e)),
+                Err(e) if several && !stop.is_cancelled() => Ok(TargetRow::failed(target.config, e)),
                 row => row,
             }
         });
@@ -56,7 +57,7 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
         due.iter_mut().for_each(|target| target.due = target.config.every.map(|every| ended + every));
         for row in scanned? {
             if let (Err(cause), true) = (&row.result, context.json()) {
-                println!("{}", json!({ "target": row.name, "error": cause }));
+                println!("{}", json!({ "target": row.name, "error": describe_error(cause) }));
             }
             match rows.iter_mut().find(|known| known.name == row.name) {
                 Some(known) => *known = row,
@@ -89,12 +90,9 @@ impl Scheduled<'_> {
         let config = self.config;
         let live = match &mut self.live {
             Some(live) => live,
-            none => none.insert(unless_stopped(&session.stop, planning::connect(config, evidence_log)).await?),
+            none => none.insert(unless_stopped(&session.stop, PlanInput::connect(config, evidence_log)).await?),
         };
-        let (inventory, live, now_ms) = (live.inventory.clone(), Some(&*live), Clock::system().now_ms());
-        let request =
-            ScanRequest { config, inventory, live, scope, now_ms, explain: false, spool: None, shows_progress };
-        Ok(session.scan(request).await?.0)
+        Findings::scan(session, ScanRequest::new(config, live, scope), None, shows_progress).await
     }
 }
 
@@ -112,13 +110,25 @@ fn print_findings(
     findings.print_warnings(&prefix);
     findings.print_problems(&prefix);
     if context.json() {
-        let result = WithStorage { result: &findings.planned.report, storage: findings.notes.storage };
-        println!("{}", with_notes(&result, &findings.notes.warnings, Some(&findings.accounting))?);
+        let result =
+            WithStorage { result: &findings.scanned.planned.report, storage: findings.scanned.head.notes.storage };
+        println!(
+            "{}",
+            with_notes(
+                &result,
+                &findings.scanned.head.notes.warnings,
+                findings.scanned.head.notes.accounting.as_ref()
+            )?
+        );
     } else {
         findings.print_result(config);
         findings.print_groups(config.system);
         findings.print_totals(config);
         findings.print_limit_warning(config);
     }
-    Ok(TargetRow::planned(config, findings, if findings.has_read_errors() { Exit::Partial } else { Exit::Done }))
+    Ok(TargetRow::planned(
+        config,
+        findings,
+        if findings.scanned.has_read_errors() { Exit::Partial } else { Exit::Done },
+    ))
 }

@@ -11,8 +11,7 @@ use super::{WithStorage, with_notes};
 use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
-use crate::cli::{Context, Exit, describe_exceeded_limit, table};
-use crate::config::System;
+use crate::cli::{Context, Exit, table};
 use crate::error::{describe_error, is_usage_error};
 use crate::process::Process;
 
@@ -87,7 +86,7 @@ async fn print_result(
             println!("Interrupted before the scan finished. No action was executed; the next run starts a new scan.");
         }
         RunResult::Stopped { scan, why } => {
-            eprintln!("{prefix}{}", describe_exceeded_limit(why));
+            eprintln!("{prefix}{}", LimitExceeded(why.clone()));
             if let Some(name) = target.filter(|_| context.json()) {
                 println!("{}", serde_json::json!({ "target": name, "scan": scan, "stopped": why }));
             }
@@ -97,9 +96,9 @@ async fn print_result(
             let accounting = summary.as_ref().map(|summary| &summary.accounting);
             let skipped = process.scans.skipped(*scan).await?;
             let missing = gate.proposed.acts.saturating_sub(tally.outcomes());
-            let mut storage = match process.config.system {
-                System::JetStream => None,
-                System::Pulsar | System::Bookkeeper | System::Hedwig => Some(process.scans.freed_storage(*scan).await?),
+            let mut storage = match process.config.system.has_ledgers() {
+                false => None,
+                true => Some(process.scans.freed_storage(*scan).await?),
             };
             if let Some(storage) = storage.as_mut().filter(|_| missing > 0 && !rest_not_started) {
                 storage.merge(&StorageTotals::unknown());

@@ -11,7 +11,6 @@ use crate::cli::progress::show_stored_during;
 use crate::cli::run::with_notes;
 use crate::cli::status::{Kind, Patience, Pipeline, problems_of_target};
 use crate::cli::{Context, Exit, table};
-use crate::config::System;
 use crate::process::Process;
 
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
@@ -73,7 +72,7 @@ struct TargetGate<'a> {
     gate: &'a Gate,
 }
 
-fn describe(gate: &Gate, target: Option<&str>, system: System, has_problems: bool) -> String {
+fn describe(gate: &Gate, target: Option<&str>, system: &Profile, has_problems: bool) -> String {
     let (id, of_target) = (gate.scan.id, target.map(|name| format!(" of target {name}")).unwrap_or_default());
     let mut text = format!("Scan {id}{of_target} finished: {}.", table::proposed(gate.proposed, system));
     if gate.incomplete {

@@ -4,15 +4,14 @@ use trimtab_events::Accounting;
 use trimtab_events::internal::count;
 
 use super::{printable, size};
-use crate::config::System;
 
-pub(crate) fn print_accounting(all: &Accounting, system: System) {
+pub(crate) fn print_accounting(all: &Accounting, system: &Profile) {
     // Scans of Hedwig and of unreferenced ledgers have no total size.
     if all.scanned_bytes > 0 || all.unmeasured_ledgers > 0 {
         print_parts(all, system);
     }
     // For JetStream, `holders` has only the consumers that block an action.
-    if !all.holders.is_empty() && system != System::JetStream {
+    if !all.holders.is_empty() && system.has_ledgers() {
         println!("\nCursors that hold the most data:");
         for (name, bytes) in all.largest_holders() {
             println!("  {:>10}  {}", size(bytes), printable(name));
@@ -26,13 +25,13 @@ pub(crate) fn print_accounting(all: &Accounting, system: System) {
     }
 }
 
-fn print_parts(all: &Accounting, system: System) {
+fn print_parts(all: &Accounting, system: &Profile) {
     let overdue: Vec<_> = all.retained_past_retention.iter().map(|(code, n)| format!("{} {code}", size(*n))).collect();
     let overdue = if overdue.is_empty() { String::new() } else { format!(" (past retention: {})", overdue.join(", ")) };
     let unknown_size = all.not_evaluated_bytes == 0 && !all.not_evaluated.is_empty();
     println!("\nScanned {} (one replica):", size(all.scanned_bytes));
     println!("  {:>10}  reclaimable", size(all.reclaimable_bytes));
-    if system == System::JetStream {
+    if system.storage == Storage::Messages {
         println!("  {:>10}  kept", size(all.retained_bytes.saturating_add(all.held_bytes)));
     } else {
         println!("  {:>10}  retained{overdue}", size(all.retained_bytes));

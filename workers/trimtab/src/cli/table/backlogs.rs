@@ -5,7 +5,7 @@ use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
 use super::rules::{stale_rule, ttl_rule};
 use super::{print, printable, size, table};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 
 /// A subscriber that was active within this time is the last choice for a suggested rule.
 const RECENT_MS: i64 = 60_000;
@@ -18,14 +18,15 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, config: &ProcessConfig) {
     };
     let Backlogs { subscribers, streams } = backlogs;
     if subscribers.count > 0 {
-        let header = if system == System::JetStream {
+        let [log, subscriber] = [system.log, system.subscriber].map(str::to_uppercase);
+        let idle = if system.storage == Storage::Messages {
             println!("\nConsumers that hold messages (sizes are estimates and can overlap):");
-            ["STREAM", "CONSUMER", "MESSAGES", "SIZE", "IDLE FOR", "VERDICT"]
+            "IDLE FOR"
         } else {
             println!("\nSubscribers that hold messages in closed ledgers:");
-            ["TOPIC", "SUBSCRIBER", "MESSAGES", "SIZE", "UNCHANGED FOR", "VERDICT"]
+            "UNCHANGED FOR"
         };
-        print_list(subscribers, &header, true);
+        print_list(subscribers, &[&log, &subscriber, "MESSAGES", "SIZE", idle, "VERDICT"], true);
     }
     if streams.count > 0 {
         println!("\nStreams that keep messages by their retention policy:");

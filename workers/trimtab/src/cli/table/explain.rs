@@ -9,12 +9,17 @@ use trimtab_scanner::plan::Spool;
 
 use super::{ledger_size, printable};
 use crate::cli::text::strip_code;
-use crate::config::{System, show_bytes};
+use crate::config::show_bytes;
 
 /// The maximum number of items in a truncated listing.
 const LISTED: usize = 200;
 
-pub(crate) fn print_explanations(spool: &mut Spool, now_ms: i64, truncate: bool, system: System) -> anyhow::Result<()> {
+pub(crate) fn print_explanations(
+    spool: &mut Spool,
+    now_ms: i64,
+    truncate: bool,
+    system: &Profile,
+) -> anyhow::Result<()> {
     let count = spool.count();
     if count > 0 {
         println!();
@@ -53,13 +58,13 @@ pub(crate) fn print_explanations(spool: &mut Spool, now_ms: i64, truncate: bool,
     Ok(())
 }
 
-fn describe_holder(holder: &Holder, now_ms: i64, system: System) -> String {
+fn describe_holder(holder: &Holder, now_ms: i64, system: &Profile) -> String {
     let (name, position, size) = (printable(&holder.cursor), holder.position, show_bytes(holder.bytes));
-    let held = match system {
-        System::JetStream if ImpliedReader::parse(&name).is_some() => return format!("held by {name}, about {size}"),
-        System::JetStream => format!("consumer {name} at sequence {}, about {size}", position.entry),
-        System::Hedwig => format!("subscriber {name} at message {}, size unknown,", position.entry),
-        System::Pulsar | System::Bookkeeper => format!("cursor {name} at {position}, {size}"),
+    let held = match system.storage {
+        Storage::Messages if ImpliedReader::parse(&name).is_some() => return format!("held by {name}, about {size}"),
+        Storage::Messages => format!("consumer {name} at sequence {}, about {size}", position.entry),
+        Storage::UnsizedLedgers => format!("subscriber {name} at message {}, size unknown,", position.entry),
+        Storage::Ledgers => format!("cursor {name} at {position}, {size}"),
     };
     match holder.since_ms {
         ..=0 => format!("held by {held} since an unknown time"),

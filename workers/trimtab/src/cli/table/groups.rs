@@ -11,7 +11,7 @@ use trimtab_policy::not_evaluated;
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 
 use super::{REMOTE_COPIES, print, print_unsecured, printable, purges_stream, table};
-use crate::config::{System, show_bytes};
+use crate::config::show_bytes;
 
 /// The totals of one namespace.
 #[derive(Debug, Default)]
@@ -130,16 +130,17 @@ impl Groups {
     }
 
     /// Prints the namespaces that have items, the largest first.
-    pub(crate) fn print(&self, system: System) {
+    pub(crate) fn print(&self, system: &Profile) {
         if self.groups.is_empty() {
             return;
         }
         let mut rows: Vec<(&String, &Group)> = self.groups.iter().collect();
         rows.sort_by(|a, b| (b.1.bytes, b.1.held, a.0).cmp(&(a.1.bytes, a.1.held, b.0)));
-        let (first, amounts): (_, &[&str]) = match system {
-            System::JetStream => ("STREAM", &["RECLAIMABLE"]),
-            System::Hedwig => ("REGION", &["LEDGERS", "RECLAIMABLE"]),
-            System::Pulsar | System::Bookkeeper => ("NAMESPACE", &["LEDGERS", "RECLAIMABLE", "HELD BY CURSORS"]),
+        let first = &*system.group.rsplit('/').next().unwrap_or_default().to_uppercase();
+        let amounts: &[&str] = match system.storage {
+            Storage::Messages => &["RECLAIMABLE"],
+            Storage::UnsizedLedgers => &["LEDGERS", "RECLAIMABLE"],
+            Storage::Ledgers => &["LEDGERS", "RECLAIMABLE", "HELD BY CURSORS"],
         };
         let header = [&[first, "ACTIONS", "BLOCKED", "REPORT"], amounts, &["NOT EVALUATED"]].concat();
         let mut table = table(&header, &Vec::from_iter(1..header.len()));
@@ -149,10 +150,12 @@ impl Groups {
             };
             let is_unknown = group.bytes == 0 && (group.ledgers > 0 || group.not_evaluated > 0);
             let known = if is_unknown { "unknown".to_owned() } else { show_bytes(group.bytes) };
-            let amounts = match system {
-                System::JetStream => vec![known],
-                System::Hedwig => vec![group.ledgers.to_string(), if is_unknown { known } else { "none".to_owned() }],
-                System::Pulsar | System::Bookkeeper => {
+            let amounts = match system.storage {
+                Storage::Messages => vec![known],
+                Storage::UnsizedLedgers => {
+                    vec![group.ledgers.to_string(), if is_unknown { known } else { "none".to_owned() }]
+                }
+                Storage::Ledgers => {
                     vec![group.ledgers.to_string(), show_bytes(group.bytes), show_bytes(group.held)]
                 }
             };
@@ -162,7 +165,7 @@ impl Groups {
         }
         println!();
         print(&table);
-        self.discards.print(if system == System::JetStream {
+        self.discards.print(if system.storage == Storage::Messages {
             "Actions discard"
         } else {
             "Actions on subscribers discard"

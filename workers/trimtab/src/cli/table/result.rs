@@ -4,10 +4,9 @@ use trimtab_events::internal::count;
 use trimtab_events::{Proposed, ScanReport, Verdict};
 
 use super::terms;
-use crate::config::System;
 
 /// The number of proposed actions and what they would free.
-pub(crate) fn proposed(proposed: Proposed, system: System) -> String {
+pub(crate) fn proposed(proposed: Proposed, system: &Profile) -> String {
     if proposed.acts == 0 {
         return "no action is proposed".to_owned();
     }
@@ -17,7 +16,7 @@ pub(crate) fn proposed(proposed: Proposed, system: System) -> String {
 
 /// One sentence with the result and everything that qualifies it. `has_findings` is true if the output lists resources
 /// that may become reclaimable, and `over_limit` if the actions exceed a safety limit.
-pub(crate) fn headline(report: &ScanReport, has_findings: bool, over_limit: bool, system: System) -> String {
+pub(crate) fn headline(report: &ScanReport, has_findings: bool, over_limit: bool, system: &Profile) -> String {
     let mut caveats = Vec::new();
     if over_limit {
         caveats.push("the plan exceeds a safety limit".to_owned());
@@ -57,14 +56,14 @@ mod tests {
 
     #[test]
     fn headline_states_the_amount_and_the_number_of_actions() {
-        let line = |acts| headline(&report(acts), true, false, System::Pulsar);
+        let line = |acts| headline(&report(acts), true, false, PULSAR);
         assert_eq!(line(1), "1 action would free 1 ledger, 100 B (one replica).");
         assert_eq!(line(2), "2 actions would free 2 ledgers, 200 B (one replica).");
     }
 
     #[test]
     fn only_a_complete_scan_without_findings_has_nothing_to_reclaim() {
-        let line = |report, has_findings| headline(&report, has_findings, false, System::Pulsar);
+        let line = |report, has_findings| headline(&report, has_findings, false, PULSAR);
         assert_eq!(line(report(0), false), "Nothing to reclaim.");
         assert_eq!(line(report(0), true), "Nothing can be reclaimed now.");
         assert_eq!(
@@ -76,7 +75,7 @@ mod tests {
     #[test]
     fn headline_mentions_a_safety_limit_and_marks() {
         let report = ScanReport { subscribers: [("mark".to_owned(), 2)].into(), ..report(1) };
-        let line = headline(&report, true, true, System::Pulsar);
+        let line = headline(&report, true, true, PULSAR);
         assert!(line.ends_with("exceeds a safety limit; 2 resources would be marked for a later action."), "{line}");
     }
 }

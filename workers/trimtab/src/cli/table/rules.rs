@@ -2,15 +2,13 @@
 
 use trimtab_events::names::{Naming, Pattern};
 
-use crate::config::System;
-
 const UNGUARDED: &str =
     "allow_unguarded = true  # the server does not check for active clients; see docs/jetstream.md\n";
 
 /// A rule that moves an idle subscriber. `None` if no pattern can express the name of its log.
-pub(super) fn stale_rule(log: &str, subscriber: &str, system: System) -> Option<String> {
+pub(super) fn stale_rule(log: &str, subscriber: &str, system: &Profile) -> Option<String> {
     let (log, subscriber) = (log_pattern(log)?, quote(&escape_glob(subscriber)));
-    let unguarded = if system == System::JetStream { UNGUARDED } else { "" };
+    let unguarded = if system.storage == Storage::Messages { UNGUARDED } else { "" };
     Some(format!("[[rules]]\nmatch = [{log}]\nsubscription = [{subscriber}]\nstale_after = \"14d\"\n{unguarded}"))
 }
 

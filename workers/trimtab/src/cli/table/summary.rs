@@ -7,11 +7,10 @@ use trimtab_events::{Kept, ScanReport, SurveyReport};
 use trimtab_state::scans::Tally;
 
 use super::{describe_freed, terms};
-use crate::config::System;
 
 /// The number of scanned resources by verdict.
-pub(crate) fn totals(report: &ScanReport, system: System) -> String {
-    let (log, subscriber) = terms::nouns(system);
+pub(crate) fn totals(report: &ScanReport, system: &Profile) -> String {
+    let Profile { log, subscriber, .. } = *system;
     let verdicts: Vec<String> = report.verdicts.iter().map(|(verdict, n)| format!("{n} {verdict}")).collect();
     let (seen, noun) = match &report.survey {
         Some(survey) => (survey.lonely, "unreferenced ledger"),
@@ -78,7 +77,7 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
 }
 
 /// The outcomes of a scan's actions. `evaluated_all` is false if the scan may have missed actions.
-pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool, system: System) -> String {
+pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool, system: &Profile) -> String {
     let statuses: Vec<String> = tally.statuses.iter().map(|(status, n)| format!("{n} {status}")).collect();
     let needs_none = evaluated_all && tally.problems.is_empty() && tally.announced == 0;
     let none = if needs_none { "no action was needed" } else { "no action ran" };
@@ -86,7 +85,7 @@ pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_al
     let acted = tally.statuses.keys().any(|status| status != "skipped");
     let mut text = format!("{statuses}; {}", describe_freed(tally.ledgers, tally.bytes, acted, system));
     if tally.announced > 0 {
-        text += &format!("\n{} marked as stale", count(tally.announced, terms::nouns(system).1));
+        text += &format!("\n{} marked as stale", count(tally.announced, system.subscriber));
     }
     if !skipped.is_empty() {
         let counts: Vec<String> = skipped.iter().map(|(code, n)| format!("{n} {code}")).collect();

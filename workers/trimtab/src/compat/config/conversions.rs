@@ -16,6 +16,11 @@ fn convert_section<A: Clone + Into<B>, B>(section: &A) -> B {
     section.clone().into()
 }
 
+/// `Config::load` refuses a system that has no released variant.
+fn convert_system<A: Copy + TryInto<B>, B: Default>(system: &A) -> B {
+    (*system).try_into().unwrap_or_default()
+}
+
 /// Drops a rule that only consents: without its consent, it would hide the rules after it.
 fn convert_rules<A: Clone + Into<RuleSettings>, B: From<RuleSettings>>(rules: &[A]) -> Vec<B> {
     rules.iter().cloned().map(A::into).filter(|rule| !rule.only_consents()).map(B::from).collect()
@@ -130,7 +135,7 @@ released! {
 
 released! {
     Config = ProcessConfig:
-    mode, state_dir, every, follow, system, pulsar by convert_section, hedwig by convert_section,
+    mode, state_dir, every, follow, system by convert_system, pulsar by convert_section, hedwig by convert_section,
     bookkeeper by convert_section, jetstream by convert_section, limits, caps, rules by convert_rules, protect,
     age_rule, decision_valid, nats by convert_section, keys by convert_section, http by convert_section, console,
     telemetry by convert_section, notify by convert_section

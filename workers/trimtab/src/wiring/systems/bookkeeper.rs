@@ -10,16 +10,13 @@ use trimtab_targets::RateLimiter;
 use trimtab_targets::bookkeeper::{ExternalRoots, LedgerAct, LedgerInventory, LedgerOptions};
 use trimtab_targets::snapshot::Contents;
 
-use super::pulsar::PulsarTarget;
 use super::{ConnectedTarget, Target};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 use crate::wiring::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use crate::wiring::prompt::Prompter;
 
 /// Uses the address, the names and the `[pulsar]` section of the Pulsar cluster.
-pub(super) struct BookkeeperTarget;
-
-impl Target for BookkeeperTarget {
+impl Target for BookkeeperSettings {
     fn connect<'a>(
         &self,
         config: &'a ProcessConfig,
@@ -34,19 +31,21 @@ impl Target for BookkeeperTarget {
     }
 
     fn scope_check(&self, config: &ProcessConfig) -> ScopeCheck {
-        PulsarTarget.scope_check(config)
+        config.pulsar.scope_check(config)
     }
 
-    fn is_configured(&self, config: &ProcessConfig) -> bool {
-        config.pulsar.metadata.is_some() && config.system == System::Bookkeeper
+    fn is_in_snapshot(&self, contents: &Contents) -> bool {
+        contents.pulsar
     }
 
-    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool {
-        PulsarTarget.is_in_snapshot(config, contents)
-    }
-
-    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, _: &Contents) -> Option<String> {
         Some("orphan ledgers (--kind orphan) can be found only for Pulsar".to_owned())
+    }
+
+    fn open_snapshot(&self, config: &ProcessConfig, file: &Path, now_ms: Option<i64>) -> anyhow::Result<OpenSnapshot> {
+        let snapshot = LedgerSnapshot::open(file, ledger_options(config)?, now_ms)?.exclusive(self.exclusive);
+        let taken_ms = snapshot.header().taken_ms;
+        Ok((Arc::new(snapshot), taken_ms))
     }
 
     fn write_config_section(
@@ -55,7 +54,7 @@ impl Target for BookkeeperTarget {
         broker_conf: Option<&Path>,
         out: &mut String,
     ) -> anyhow::Result<()> {
-        PulsarTarget.write_config_section(prompter, broker_conf, out)
+        PulsarSettings::default().write_config_section(prompter, broker_conf, out)
     }
 
     fn stale_rule_keys(&self) -> Option<&'static str> {

@@ -21,9 +21,7 @@ use crate::error::Usage;
 use crate::wiring::metadata;
 use crate::wiring::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
 
-pub(super) struct HedwigTarget;
-
-impl Target for HedwigTarget {
+impl Target for HedwigSettings {
     fn connect<'a>(
         &self,
         config: &'a ProcessConfig,
@@ -37,17 +35,19 @@ impl Target for HedwigTarget {
         Arc::new(move |scope| hedwig::check_scope(scope, &settings))
     }
 
-    fn is_configured(&self, config: &ProcessConfig) -> bool {
-        config.hedwig.metadata.is_some()
+    fn is_in_snapshot(&self, contents: &Contents) -> bool {
+        contents.hedwig_regions.contains(&self.region)
     }
 
-    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool {
-        contents.hedwig_regions.contains(&config.hedwig.region)
-    }
-
-    fn snapshot_conflict(&self, config: &ProcessConfig, contents: &Contents) -> Option<String> {
-        let prefix = &config.hedwig.prefix;
+    fn snapshot_conflict(&self, contents: &Contents) -> Option<String> {
+        let prefix = &self.prefix;
         contents.hedwig_regions.is_empty().then(|| format!("no Hedwig region below hedwig.prefix {prefix:?}"))
+    }
+
+    fn open_snapshot(&self, config: &ProcessConfig, file: &Path, _: Option<i64>) -> anyhow::Result<OpenSnapshot> {
+        let snapshot = HedwigSnapshot::open(file, hedwig_settings(config))?;
+        let taken_ms = snapshot.header().taken_ms;
+        Ok((Arc::new(snapshot), taken_ms))
     }
 
     fn write_config_section(
@@ -125,7 +125,7 @@ fn client_options(config: &ProcessConfig) -> (HubOptions, hedwig::ActOptions) {
 }
 
 /// The region's location in ZooKeeper and the settings of its hubs.
-pub(crate) fn hedwig_settings(config: &ProcessConfig) -> hedwig::Settings {
+fn hedwig_settings(config: &ProcessConfig) -> hedwig::Settings {
     let region = &config.hedwig;
     hedwig::Settings {
         prefix: region.prefix.clone(),

@@ -17,9 +17,7 @@ use crate::config::ProcessConfig;
 use crate::wiring::is_server_too_old;
 use crate::wiring::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
 
-pub(super) struct JetStreamTarget;
-
-impl Target for JetStreamTarget {
+impl Target for JetStreamSettings {
     #[cfg(feature = "nats")]
     fn connect<'a>(
         &self,
@@ -54,21 +52,9 @@ impl Target for JetStreamTarget {
         None
     }
 
-    fn is_configured(&self, config: &ProcessConfig) -> bool {
-        config.jetstream.url.is_some()
-    }
-
     fn connection_advice(&self, error: &anyhow::Error) -> Option<&'static str> {
         let advice = "upgrade the servers: plans need nats-server 2.10 or newer, and actions need 2.11";
         is_server_too_old(error).then_some(advice)
-    }
-
-    fn is_in_snapshot(&self, _: &ProcessConfig, _: &Contents) -> bool {
-        false
-    }
-
-    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
-        Some("system is \"jetstream\"".to_owned())
     }
 
     fn write_config_section(

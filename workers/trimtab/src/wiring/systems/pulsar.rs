@@ -23,16 +23,14 @@ use trimtab_targets::{Inventory, RateLimiter};
 
 use self::broker_queries::BrokerQueries;
 use super::{ConnectedTarget, Target};
-use crate::config::{ProcessConfig, System, broker_conf, is_web_address};
+use crate::config::{ProcessConfig, broker_conf, is_web_address};
 use crate::error::Usage;
 use crate::wiring::metadata;
 use crate::wiring::prompt::{
     Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
 };
 
-pub(super) struct PulsarTarget;
-
-impl Target for PulsarTarget {
+impl Target for PulsarSettings {
     fn connect<'a>(
         &self,
         config: &'a ProcessConfig,
@@ -55,18 +53,19 @@ impl Target for PulsarTarget {
         Arc::new(check_scope)
     }
 
-    /// BookKeeper has the same address, which belongs to whichever of the two is selected.
-    fn is_configured(&self, config: &ProcessConfig) -> bool {
-        config.pulsar.metadata.is_some() && config.system != System::Bookkeeper
-    }
-
-    fn is_in_snapshot(&self, _: &ProcessConfig, contents: &Contents) -> bool {
+    fn is_in_snapshot(&self, contents: &Contents) -> bool {
         contents.pulsar
     }
 
     /// Pulsar is the default system, so it may not have been chosen deliberately.
-    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, _: &Contents) -> Option<String> {
         None
+    }
+
+    fn open_snapshot(&self, config: &ProcessConfig, file: &Path, _: Option<i64>) -> anyhow::Result<OpenSnapshot> {
+        let snapshot = Snapshot::open(file, pulsar_settings(config)?)?;
+        let taken_ms = snapshot.header().taken_ms;
+        Ok((Arc::new(snapshot), taken_ms))
     }
 
     fn write_config_section(
@@ -79,7 +78,7 @@ impl Target for PulsarTarget {
         let known = prompter.ask("Path of a broker.conf to take defaults from?", &broker_conf, |path| {
             let mut known = ProcessConfig::default();
             if !path.is_empty() {
-                broker_conf::apply(&mut known, Path::new(path)).map_err(|e| e.to_string())?;
+                broker_conf::apply(&mut known, Path::new(path))?;
             }
             Ok(known)
         })?;

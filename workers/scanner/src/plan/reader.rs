@@ -1,26 +1,39 @@
 //! Reads a plan file. Every field outside `annotations` may restrict the actions, so an unknown one is refused.
 
-use std::path::Path;
+use std::path::{Path};
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
-use serde_json::value::RawValue;
-use trimtab_events::internal::FromJson;
-use trimtab_events::internal::input::{Cause, Input};
+use serde_json::value::{RawValue};
 use trimtab_events::{PLAN_FORMAT, PlanDocument, PlanItem};
+use trimtab_events::internal::{FromJson};
+use trimtab_events::internal::input::{Cause, Input, InputError};
 
-use crate::error::Usage;
 
-/// Reads a plan from a file or a pipe. Invalid content is a usage error.
-pub(crate) fn read_plan(file: &Path) -> anyhow::Result<PlanDocument> {
-    let text = Input::Plan.read_text(file).map_err(|e| match e.cause {
-        Cause::Io(_) => anyhow::Error::new(e),
-        _ => Usage(e.to_string()).into(),
-    })?;
-    Ok(parse(&text).map_err(|e| Usage(format!("{} {e}", file.display())))?)
-}
+
+
+
+
+
+
+/// Reads a plan from a file or a pipe.
+pub fn read_plan(file: &Path) -> Result<PlanDocument, ReadError> {
+parse(&Input::Plan.read_text(file)?).map_err(|e| ReadError::Content(file.to_owned(), e)) }
+
+/// A plan file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+/// The file cannot be read as text.
+#[error(transparent)] File(#[from] InputError),
+/// The text is not a plan that this release can execute.
+#[error("{0} {1}")] Content(PathBuf, #[source] PlanError), }
+
+impl ReadError {
+/// Whether the content is at fault, and not the access to it.
+pub fn is_invalid(&self) -> bool { !matches!(self, ReadError::File(InputError { cause: Cause::Io(_), .. })) } }
+
 
 #[derive(Debug, thiserror::Error)]
-enum PlanError {
+pub enum PlanError {
     #[error("is not a plan file: {0}; create one with `trimtab plan -o FILE`")]
     Syntax(#[from] serde_json::Error),
     #[error("is not a plan file: it has no format_version; create one with `trimtab plan -o FILE`")]
@@ -38,7 +51,7 @@ enum PlanError {
 
 /// The header, or the item with this number, does not fit its type.
 #[derive(Debug, thiserror::Error)]
-struct InvalidPart {
+pub struct InvalidPart {
     item: Option<usize>,
     source: serde_json::Error,
 }
@@ -123,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    const RELEASED: &str = include_str!("../../../../../schemas/examples/0.1.0/plan.json");
+    const RELEASED: &str = include_str!("../../../../schemas/examples/0.1.0/plan.json");
 
     fn plan_of_format(format: &str) -> Value {
         let mut plan: Value = serde_json::from_str(RELEASED).unwrap();
@@ -133,7 +146,7 @@ mod tests {
 
     #[test]
     fn released_plan_is_read_whole_from_a_pipe_with_a_byte_order_mark() {
-        for text in [RELEASED, include_str!("../../../../../schemas/examples/0.1.0/plan.accounting.json")] {
+        for text in [RELEASED, include_str!("../../../../schemas/examples/0.1.0/plan.accounting.json")] {
             let (reader, mut writer) = std::io::pipe().unwrap();
             std::thread::spawn(move || write!(writer, "\u{feff}{text}"));
             let read = read_plan(format!("/dev/fd/{}", reader.as_raw_fd()).as_ref()).unwrap();
