@@ -97,14 +97,12 @@ pub enum Scenario {
 
 /// The scenario that runs each page with commands. The quick start runs by section: see [`quickstart`].
 pub const PAGES: &[(&str, Scenario)] = &[
-    ("docs/installing.md", Scenario::Installing),
     ("docs/jetstream.md", Scenario::JetStream),
     ("docs/bookkeeper.md", Scenario::Orphans),
-    ("docs/compaction.md", Scenario::Compaction),
     ("docs/disk.md", Scenario::Compaction),
     ("docs/operations.md", Scenario::Pulsar),
     ("README.md", Scenario::Pulsar),
-    ("docs/subscribers.md", Scenario::Pulsar),
+    ("docs/rules.md", Scenario::Pulsar),
     ("docs/runbook.md", Scenario::Pulsar),
     ("docs/console.md", Scenario::Console),
     ("docs/kafka.md", Scenario::Recovery),
@@ -112,6 +110,7 @@ pub const PAGES: &[(&str, Scenario)] = &[
 
 /// The sections that run in another scenario than the rest of their page.
 const SECTIONS: &[(&str, &str, Scenario)] = &[
+    ("docs/start.md", "Installing", Scenario::Installing),
     ("docs/runbook.md", "Bookie disks are full", Scenario::Compaction),
     ("docs/operations.md", "Running separate workers", Scenario::Workers),
 ];
@@ -139,7 +138,7 @@ pub fn commands_for(scenario: Scenario) -> impl Iterator<Item = Vec<Vec<String>>
 /// # Panics
 /// If the section is missing or has no commands.
 pub fn quickstart(heading: &str) -> Vec<Vec<String>> {
-    let all = commands_of(section(&read("docs/quickstart.md"), heading));
+    let all = commands_of(section(&read("docs/start.md"), heading));
     assert!(!all.is_empty(), "no commands in {heading}");
     all
 }

@@ -10,8 +10,8 @@ use std::fmt::Display;
 use serde_json::Value;
 
 use crate::{
-    Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, Reason, STORAGE, StorageTotals, SubscriberCandidate,
-    TopicState,
+    Body, Decision, Event, Invalid, LedgerCandidate, Outcome, PlanDocument, PlanItem, PublishedDiskReport, Reason,
+    STORAGE, StorageTotals, SubscriberCandidate, TopicState,
 };
 
 /// The reason code for a possible reference in a cursor ledger. A scan stores it as unknown references, so a worker
@@ -24,6 +24,28 @@ pub fn show_freed(bytes: i64, reasons: &[Reason], show: impl Fn(i64) -> String) 
     match StorageTotals::from_reasons(reasons, STORAGE) {
         Some(totals) if !totals.logical.complete => (bytes > 0).then(|| format!("at least {}", show(bytes))),
         _ => Some(show(bytes)),
+    }
+}
+
+/// The payload of any event. [`Body`] is released and cannot grow, so a new event type or version is a variant here.
+#[derive(Debug)]
+#[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "nearly every event has a body, which should not be allocated again")]
+pub enum Message {
+    /// A version 1 event of the pipeline.
+    V1(Body),
+    /// A bookie's disk report.
+    DiskReport(Box<PublishedDiskReport>),
+}
+
+impl Event {
+    /// [`Event::body`] for every event type. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub fn message(&self) -> Result<Message, Invalid> {
+        match &*self.kind {
+            PublishedDiskReport::KIND => self.disk_report().map(Box::new).map(Message::DiskReport),
+            _ => self.body().map(Message::V1),
+        }
     }
 }
 

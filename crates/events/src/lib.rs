@@ -3,6 +3,9 @@
 //! Each event family has its own file. [`Event`] is the envelope (CloudEvents 1.0, structured JSON mode) and [`Body`]
 //! is its payload. [`schema::all`] generates the files in `schemas/` from these types, and their doc comments become
 //! the descriptions.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod accounting;
 mod body;

@@ -37,7 +37,7 @@ fn every_command_in_a_block_parses() {
 #[test]
 fn every_page_with_commands_has_a_scenario() {
     let mut with_commands = files();
-    with_commands.retain(|file| file != "docs/quickstart.md" && !commands(file).is_empty());
+    with_commands.retain(|file| file != "docs/start.md" && !commands(file).is_empty());
     let mut listed: Vec<&str> = PAGES.iter().map(|(page, _)| *page).collect();
     listed.sort_unstable();
     assert_eq!(with_commands, listed, "update PAGES in tests/harness/doc_commands.rs");
@@ -120,17 +120,28 @@ fn configuration_reference_is_current() {
 }
 
 #[test]
-fn every_link_leads_to_a_file() {
+fn every_link_leads_to_a_file_and_a_heading() {
     for file in files() {
         let text = read(&file);
         let folder = std::path::Path::new(&file).parent().unwrap();
         for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let target = target.split('#').next().unwrap();
-            if target.is_empty() || target.contains("://") {
+            if target.contains("://") {
                 continue;
             }
-            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder).join(target);
-            assert!(path.exists(), "{file}: {target}");
+            let (page, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let page = if page.is_empty() { file.clone() } else { folder.join(page).display().to_string() };
+            assert!(
+                std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(&page).exists(),
+                "{file}: {target}"
+            );
+            let anchor_of = |line: &str| {
+                line.trim_start_matches(['#', ' '])
+                    .to_lowercase()
+                    .replace(' ', "-")
+                    .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+            };
+            let has_heading = || read(&page).lines().any(|line| line.starts_with('#') && anchor_of(line) == anchor);
+            assert!(anchor.is_empty() || has_heading(), "{file}: {target}");
         }
     }
 }

@@ -5,6 +5,8 @@
 
 #[macro_use]
 mod terminal;
+#[cfg(test)]
+mod test_system;
 
 pub mod api;
 pub mod cli;

@@ -59,6 +59,8 @@ pub(crate) struct Process {
     /// What the scans and actions of each target wake, to be released at shutdown.
     namespaces: Arc<Mutex<Vec<Arc<Namespaces>>>>,
     quotas: Vec<Arc<Quota>>,
+    /// Tells this holder of quotas from all others.
+    member: String,
     /// The tasks that renew `quotas`, and the token that stops them.
     quota_tasks: TaskTracker,
     stop_quotas: CancellationToken,
@@ -80,13 +82,16 @@ impl Process {
     pub(crate) async fn open_store(config: ProcessConfig, access: StoreAccess) -> anyhow::Result<Process> {
         let instance = wiring::instance_name();
         let backends = wiring::open_store_only(&config, &instance, access).await?;
-        Ok(Process::new(config, instance, backends, access))
+        // Calls of the API can run concurrently in one process.
+        let member = format!("{instance}.{}", Uuid::now_v7().simple());
+        Ok(Process { member, ..Process::new(config, instance, backends, access) })
     }
 
     fn new(config: ProcessConfig, instance: String, backends: Backends, access: StoreAccess) -> Process {
         let scans = Scans::new(backends.store.clone());
         Process {
             guard: open_guard(&config, backends.store.clone(), access),
+            member: instance.clone(),
             config,
             instance,
             clock: Clock::system(),

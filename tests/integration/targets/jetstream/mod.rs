@@ -2,6 +2,7 @@
 //! message.
 
 mod actions;
+mod api;
 mod cluster;
 mod fixture;
 mod listing;
@@ -28,6 +29,8 @@ macro_rules! together {
 
 together!(
     actions_and_undo:
+    api::documented_example_frees_all_but_the_protected_stream,
+    api::dropped_apply_ends_cleanly_and_a_move_can_be_undone,
     actions::every_kind_of_stale_consumer_is_released,
     actions::active_consumer_keeps_its_backlog,
     actions::reset_never_passes_the_end_of_the_stream,

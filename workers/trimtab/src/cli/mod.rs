@@ -206,3 +206,13 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
         Command::Man(man) => generate::man(&man),
     }
 }
+
+/// Runs a command in this process.
+#[cfg(test)]
+pub(crate) fn run_for_test(words: &[&str]) -> anyhow::Result<Exit> {
+    let args = FullArgs::read(&command().no_binary_name(true).try_get_matches_from(words)?)?;
+    let context =
+        Context { global: args.global, registry: prometheus::Registry::new(), stop: CancellationToken::new() };
+    let run = move || tokio::runtime::Runtime::new()?.block_on(dispatch(&context, args.command));
+    std::thread::Builder::new().stack_size(8 << 20).spawn(run)?.join().unwrap()
+}

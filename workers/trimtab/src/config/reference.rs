@@ -20,12 +20,13 @@ const INTRODUCTION: &str = "\
 trimtab reads one TOML file, given by `--config` or `TRIMTAB_CONFIG`. `TRIMTAB_` environment variables override the
 file, and flags override both. Unknown keys are errors. `trimtab config init FILE` writes a starting file, and
 `trimtab config check` validates the configuration and prints it. For the formats of durations, sizes and paths, see
-[values.md](values.md).
+the [reference](reference.md#values).
 
 The variable for a key in a section joins both names with two underscores: `TRIMTAB_LIMITS__METADATA_RATE` sets
-`limits.metadata_rate`. See [environment variables](values.md#environment-variables).
+`limits.metadata_rate`. See [environment variables](reference.md#environment-variables).
 
-To work on several clusters, put the keys of each into a `[targets.NAME]` section; see [targets.md](targets.md).
+To work on several clusters, put the keys of each into a `[targets.NAME]` section; see
+[several targets](operations.md#several-targets).
 ";
 
 /// Stands in for the default of a key that must be set.

@@ -53,6 +53,9 @@ pub(crate) struct ProcessConfig {
     pub(crate) bookkeeper: BookkeeperSettings,
     /// NATS JetStream as a target. The bus between trimtab's workers is set in `[nats]`.
     pub(crate) jetstream: JetStreamSettings,
+    /// The system that exists only in tests.
+    #[cfg(test)]
+    pub(crate) spool: crate::test_system::SpoolSettings,
     /// Rate limits, concurrency and timeouts.
     pub(crate) limits: Limits,
     /// Safety limits. A scan that exceeds one is stopped before its first action.
@@ -125,6 +128,8 @@ macro_rules! systems {
             $($config)+.bookkeeper,
             $($config)+.hedwig,
             $($config)+.jetstream,
+            #[cfg(test)]
+            $($config)+.spool,
         ]
     };
 }

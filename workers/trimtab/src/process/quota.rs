@@ -20,7 +20,7 @@ impl Process {
         // Only one process uses a state directory at a time, so a fixed name lets it take over the quota of a killed
         // predecessor.
         let is_only_process = !self.config.has_shared_store();
-        let mut member = if is_only_process { role.to_owned() } else { format!("{role}.{}", self.instance) };
+        let mut member = if is_only_process { role.to_owned() } else { format!("{role}.{}", self.member) };
         // A cluster's Pulsar and orphan targets have separate clients, and so need a quota each.
         if self.config.target() != self.config.cluster() {
             member = format!("{member}.{}", self.config.target());
