@@ -1,5 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub mod audit;
+
 use crate::metrics::{Declaration, Kind};
 
 /// Whether an unplanned change has stopped the target.

@@ -21,10 +21,12 @@ mod verification;
 mod writer;
 
 use std::fs::File;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::archive::{ArchiveReport, archive};
@@ -46,20 +48,34 @@ use crate::metrics::{Counter, RECORD_FAILURES};
 pub const DEFAULT_SEGMENT_SIZE: u64 = 64 << 20;
 
 /// An audit log cannot be opened, written, read or verified.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("audit log {path} {problem}: {cause}")]
+#[derive(Debug, Clone)]
 pub struct JournalError {
     path: String,
     problem: &'static str,
-    cause: String,
+    /// The wrapper keeps the auto traits of this released type.
+    cause: Arc<AssertUnwindSafe<Box<Cause>>>,
+}
+
+type Cause = dyn std::error::Error + Send + Sync;
+
+impl std::fmt::Display for JournalError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "audit log {} {}: {}", self.path, self.problem, self.cause.0)
+    }
+}
+
+impl std::error::Error for JournalError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.cause.0.as_ref())
+    }
 }
 
 impl JournalError {
-    fn new(path: &Path, problem: &'static str, cause: impl std::fmt::Display) -> JournalError {
-        JournalError { path: path.display().to_string(), problem, cause: cause.to_string() }
+    fn new(path: &Path, problem: &'static str, cause: impl Into<Box<Cause>>) -> JournalError {
+        JournalError { path: path.display().to_string(), problem, cause: Arc::new(AssertUnwindSafe(cause.into())) }
     }
 
-    fn unreadable(path: &Path, cause: impl std::fmt::Display) -> JournalError {
+    fn unreadable(path: &Path, cause: impl Into<Box<Cause>>) -> JournalError {
         JournalError::new(path, "cannot be read", cause)
     }
 }
@@ -164,7 +180,7 @@ impl Journal {
         let sender = match &self.mode {
             WriterMode::Thread(sender) => sender,
             WriterMode::Caller(writer) => {
-                let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut writer = writer.lock();
                 let written = writer.append(&[entry]);
                 writer.save_index();
                 return written.map_err(|e| JournalError::new(&self.path, "cannot be written", e));
@@ -183,7 +199,7 @@ impl Journal {
     async fn rebuild_index(&self, generation: u64) -> Result<(), JournalError> {
         match &self.mode {
             WriterMode::Caller(writer) => {
-                writer.lock().unwrap_or_else(PoisonError::into_inner).rebuild_index(generation);
+                writer.lock().rebuild_index(generation);
                 Ok(())
             }
             WriterMode::Thread(sender) => {

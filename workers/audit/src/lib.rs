@@ -5,9 +5,14 @@
 //! 1. `worker.rs` takes it from the bus, checks an outcome's signature and skips duplicates.
 //! 2. `entry.rs` converts it into the audit entry that the worker writes.
 //! 3. [`notify`] posts a notice to the webhook.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod compat;
 mod entry;
+#[doc(hidden)]
+pub mod internal;
 pub mod notify;
 mod worker;
 

@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -94,6 +95,30 @@ pub struct Access {
     sessions: Arc<Mutex<HashMap<String, Session>>>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AccessError {
+    #[error("console.trusted_proxies and console.operators require console.identity_header")]
+    NoHeader,
+    #[error("console.identity_header requires console.trusted_proxies; otherwise any client could set the header")]
+    NoProxies,
+    #[error("console.identity_header: {0:?} is not a valid HTTP header name")]
+    Header(String, #[source] axum::http::header::InvalidHeaderName),
+    #[error("console.trusted_proxies: {0:?} is neither an IP address nor a network such as 10.0.0.0/24")]
+    Network(String),
+    #[error("line {0}: expected a name, a role, and sha256: with the hash of the token")]
+    Fields(usize),
+    #[error("line {0}: unknown role {1:?}; use viewer or operator")]
+    Role(usize, String),
+    #[error("line {0}: the hash must be sha256: followed by 64 hexadecimal digits")]
+    Hash(usize),
+    #[error("line {0}: {1} has two roles")]
+    TwoRoles(usize, String),
+    #[error("the file lists no users")]
+    NoUsers,
+    #[error("the system's random number generator failed")]
+    Random,
+}
+
 /// The name of the session cookie.
 const COOKIE: &str = "trimtab_session";
 /// The lifetime of a session.
@@ -109,25 +134,18 @@ impl Access {
     /// # Errors
     /// When the proxy settings are invalid or incomplete.
     pub fn check(config: &ConsoleConfig) -> Result<(), String> {
-        Access::proxy(config).map(|_| ())
+        Access::proxy(config).map(|_| ()).map_err(|e| e.to_string())
     }
 
-    fn proxy(config: &ConsoleConfig) -> Result<Option<Proxy>, String> {
+    fn proxy(config: &ConsoleConfig) -> Result<Option<Proxy>, AccessError> {
         let Some(header) = &config.identity_header else {
-            return match config.trusted_proxies.is_empty() && config.operators.is_empty() {
-                true => Ok(None),
-                false => {
-                    Err("console.trusted_proxies and console.operators require console.identity_header".to_owned())
-                }
-            };
+            let is_unused = config.trusted_proxies.is_empty() && config.operators.is_empty();
+            return if is_unused { Ok(None) } else { Err(AccessError::NoHeader) };
         };
         if config.trusted_proxies.is_empty() {
-            let why = "console.identity_header requires console.trusted_proxies; otherwise any client could set the \
-                 header";
-            return Err(why.to_owned());
+            return Err(AccessError::NoProxies);
         }
-        let header = HeaderName::try_from(header.as_str())
-            .map_err(|_| format!("console.identity_header: {header:?} is not a valid HTTP header name"))?;
+        let header = HeaderName::try_from(header.as_str()).map_err(|e| AccessError::Header(header.clone(), e))?;
         let networks = config.trusted_proxies.iter().map(|text| parse_network(text)).collect::<Result<_, _>>()?;
         Ok(Some(Proxy { header, networks, operators: config.operators.clone() }))
     }
@@ -137,7 +155,7 @@ impl Access {
     /// # Errors
     /// When other hosts could connect without authentication, or a setting or the tokens file is invalid.
     pub fn new(config: &ConsoleConfig, listen: SocketAddr, clock: Clock) -> Result<Access, String> {
-        let proxy = Access::proxy(config)?;
+        let proxy = Access::proxy(config).map_err(|e| e.to_string())?;
         let tokens = match &config.tokens_file {
             Some(file) => parse_tokens(&Input::ConsoleUsers.read_text(file).map_err(|e| e.to_string())?)
                 .map_err(|why| format!("{}: {why}", file.display()))?,
@@ -151,7 +169,7 @@ impl Access {
             ));
         }
         let local = (!config.requires_authentication()).then(|| format!("{} (on this machine)", process_user_name()));
-        let (key, sessions) = (random_bytes()?, Arc::default());
+        let (key, sessions) = (random_bytes().map_err(|e| e.to_string())?, Arc::default());
         let hosts = config.hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
         Ok(Access { local, tokens, proxy, hosts, behind_tls: config.behind_tls, key, clock, sessions })
     }
@@ -182,7 +200,7 @@ impl Access {
             });
         }
         if let Some(id) = text("cookie").and_then(|cookies| cookie(cookies)) {
-            let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+            let sessions = self.sessions.lock();
             if let Some(found) = sessions.get(id).filter(|session| self.clock.now_ms() < session.until_ms) {
                 let (name, grade) = (found.name.clone(), found.grade);
                 return Some(User { name, grade, session: Some(id.to_owned()) });
@@ -223,10 +241,10 @@ impl Access {
     ///
     /// # Errors
     /// When the system's random number generator fails.
-    pub(super) fn log_in(&self, token: &str) -> Result<Option<String>, String> {
+    pub(super) fn log_in(&self, token: &str) -> Result<Option<String>, AccessError> {
         let Some(named) = self.find_owner(token) else { return Ok(None) };
         let (id, now) = (hex::encode(random_bytes()?), self.clock.now_ms());
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|_, session| now < session.until_ms);
         if sessions.len() >= MAX_SESSIONS
             && let Some(oldest) = sessions.iter().min_by_key(|(_, session)| session.until_ms).map(|(id, _)| id.clone())
@@ -242,7 +260,7 @@ impl Access {
     /// Ends the user's session and returns the `Set-Cookie` value that clears the cookie.
     pub(super) fn log_out(&self, user: &User) -> String {
         if let Some(id) = &user.session {
-            self.sessions.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+            self.sessions.lock().remove(id);
         }
         format!("{COOKIE}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0")
     }
@@ -275,27 +293,24 @@ pub(super) fn same_origin(headers: &HeaderMap) -> bool {
     origin.split_once("://").is_some_and(|(_, of)| !host.is_empty() && of.eq_ignore_ascii_case(host))
 }
 
-fn parse_tokens(text: &str) -> Result<Vec<TokenOwner>, String> {
+fn parse_tokens(text: &str) -> Result<Vec<TokenOwner>, AccessError> {
     let mut all: Vec<TokenOwner> = Vec::new();
-    for (index, line) in text.lines().enumerate() {
+    for (number, line) in (1..).zip(text.lines()) {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
             continue;
         }
-        let wrong = |why: String| format!("line {}: {why}", index + 1);
         let [name, grade, hash] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-            return Err(wrong("expected a name, a role, and sha256: with the hash of the token".to_owned()));
+            return Err(AccessError::Fields(number));
         };
-        let grade = Grade::of_name(grade).map_err(wrong)?;
-        let hash = hash.strip_prefix("sha256:").and_then(decode_hash);
-        let hash =
-            hash.ok_or_else(|| wrong("the hash must be sha256: followed by 64 hexadecimal digits".to_owned()))?;
+        let grade = Grade::of_name(grade).map_err(|_| AccessError::Role(number, grade.to_owned()))?;
+        let hash = hash.strip_prefix("sha256:").and_then(decode_hash).ok_or(AccessError::Hash(number))?;
         if all.iter().any(|named| named.name == name && named.grade != grade) {
-            return Err(wrong(format!("{name} has two roles")));
+            return Err(AccessError::TwoRoles(number, name.to_owned()));
         }
         all.push(TokenOwner { name: name.to_owned(), grade, hash });
     }
-    if all.is_empty() { Err("the file lists no users".to_owned()) } else { Ok(all) }
+    if all.is_empty() { Err(AccessError::NoUsers) } else { Ok(all) }
 }
 
 /// Generates a token and returns it with its line for the tokens file.
@@ -311,7 +326,7 @@ pub fn new_token(name: &str, grade: Grade) -> Result<(String, String), String> {
             "invalid user name {name:?}: use 1 to {MAX_NAME_BYTES} bytes without whitespace, control characters or #"
         ));
     }
-    let token = hex::encode(random_bytes()?);
+    let token = hex::encode(random_bytes().map_err(|e| e.to_string())?);
     let line = format!("{name} {} sha256:{}", grade.name(), hex::encode(Sha256::digest(&token)));
     Ok((token, line))
 }
@@ -319,16 +334,14 @@ pub fn new_token(name: &str, grade: Grade) -> Result<(String, String), String> {
 /// Parses a network in CIDR notation, whose host bits are ignored, or a single address.
 ///
 /// `IpNet::from_str` is not used: it rejects bare addresses and accepts octets with leading zeros.
-fn parse_network(text: &str) -> Result<IpNet, String> {
+fn parse_network(text: &str) -> Result<IpNet, AccessError> {
     let network = match text.split_once('/') {
         None => text.parse::<IpAddr>().ok().map(IpNet::from),
         Some((address, prefix)) => {
             address.parse().ok().zip(prefix.parse().ok()).and_then(|(address, prefix)| IpNet::new(address, prefix).ok())
         }
     };
-    network.ok_or_else(|| {
-        format!("console.trusted_proxies: {text:?} is neither an IP address nor a network such as 10.0.0.0/24")
-    })
+    network.ok_or_else(|| AccessError::Network(text.to_owned()))
 }
 
 /// A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses; they are matched as IPv4.
@@ -350,10 +363,10 @@ pub fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.ct_eq(b).into()
 }
 
-fn random_bytes() -> Result<[u8; 32], String> {
+fn random_bytes() -> Result<[u8; 32], AccessError> {
     let mut bytes = [0; 32];
     let provider = rustls::crypto::ring::default_provider();
-    provider.secure_random.fill(&mut bytes).map_err(|_| "the system's random number generator failed".to_owned())?;
+    provider.secure_random.fill(&mut bytes).map_err(|_| AccessError::Random)?;
     Ok(bytes)
 }
 
@@ -363,11 +376,7 @@ fn decode_hash(text: &str) -> Option<[u8; 32]> {
 
 /// The name of the user who runs this process.
 fn process_user_name() -> String {
-    let named = |name: &str| {
-        std::env::var(name)
-            .ok()
-            .filter(|process_user_name| !process_user_name.is_empty() && process_user_name.len() <= MAX_NAME_BYTES)
-    };
+    let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty() && user.len() <= MAX_NAME_BYTES);
     let uid = rustix::process::getuid().as_raw().to_string();
     let listed = || {
         let all = std::fs::read_to_string("/etc/passwd").ok()?;
@@ -489,7 +498,7 @@ mod tests {
             ("alice viewer sha256:12", "64"),
             (&format!("a viewer sha256:{hash}\na operator sha256:{hash}"), "two roles"),
         ] {
-            assert!(parse_tokens(text).is_err_and(|why| why.contains(named)), "{text}");
+            assert!(parse_tokens(text).is_err_and(|why| why.to_string().contains(named)), "{text}");
         }
         assert!(new_token("a b", Grade::Viewer).is_err());
     }
@@ -524,7 +533,7 @@ mod tests {
     fn invalid_prefix_or_address_is_rejected() {
         let prefixes = ["10.0.0.0/33", "::/129", "::/256", "10.0.0.0/", "10.0.0.0/-1", "10.0.0.0/ 8", "10.0.0.0/8/8"];
         for text in prefixes.into_iter().chain(["", "/8", "10.0.0/8", "010.0.0.0/8", " 10.0.0.1", "[::1]", "proxy"]) {
-            assert!(parse_network(text).is_err_and(|why| why.contains("trusted_proxies")), "{text:?}");
+            assert!(parse_network(text).is_err_and(|why| why.to_string().contains("trusted_proxies")), "{text:?}");
         }
         for text in ["10.0.0.0/32", "::/128", "10.0.0.0/008", "10.0.0.0/+8"] {
             assert!(parse_network(text).is_ok(), "{text:?}");

@@ -2,9 +2,9 @@
 //! executors run. This module never calls the target itself.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use axum::extract::State as Extracted;
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, response::IntoResponse};
@@ -14,18 +14,16 @@ use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
 use trimtab_events::{Event, Proposed};
 use trimtab_target_api::Class;
-use uuid::Uuid;
 
 use super::access::User;
-use super::audit_index::{IN_PROGRESS, ScanOutcomes};
 use super::commands::Fields;
 use super::plan_index::{PlanIndex, Selection};
-use super::views::ApprovedView;
-use super::{Console, HttpError};
+use super::views::approvals::{Approved, DISPATCHED};
+use super::{Console, HttpError, PlanDispatcher};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{action_span, execute, plan_span};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::journal::{Entry, Record, RecordKind};
+use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::source;
@@ -34,120 +32,8 @@ use trimtab_scanner::plan::exceeded_limit;
 use trimtab_state::caps::Caps;
 use trimtab_state::scans::Gate;
 
-/// How an approved plan is executed.
-pub enum PlanDispatcher {
-    /// Plans cannot be approved. The text gives the reason and an alternative.
-    None(String),
-    /// This process's executor runs the decisions.
-    Executor {
-        /// The executor.
-        executor: Arc<Executor>,
-        /// Publishes the outcomes.
-        out: Publisher,
-        /// The maximum number of concurrent actions.
-        at_once: usize,
-    },
-    /// Decisions are signed and published for remote executors that trust the key.
-    Signed {
-        /// The signing key.
-        signer: Box<Signer>,
-        /// Publishes the decisions.
-        out: Publisher,
-        /// Name of this process.
-        instance: String,
-    },
-}
-
 /// The number of decisions that are signed and published together.
 const BATCH_SIZE: usize = 64;
-
-/// An approved plan, without the outcomes that the audit log holds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Approved {
-    plan: Uuid,
-    by: String,
-    at_ms: i64,
-    decisions: u64,
-    /// No action of the plan starts after this time.
-    expires_ms: i64,
-    /// Counts by status of the decisions that the audit log lacks: dispatched to remote executors, or not started.
-    unrecorded: BTreeMap<String, u64>,
-    /// This process has dispatched every decision, or another process approved the plan.
-    dispatched: bool,
-}
-
-/// The status of a decision that was sent to remote executors, which record its outcome. Released API value.
-const DISPATCHED: &str = "handed on";
-
-impl Approved {
-    /// Reads an approval record.
-    fn from_record(record: &Record) -> Option<Approved> {
-        let Record { at_ms, id, body, .. } = record;
-        let number = |name: &str| body[name].as_u64().unwrap_or(0);
-        Some(Approved {
-            plan: id.parse().ok()?,
-            by: body["by"].as_str().unwrap_or_default().to_owned(),
-            at_ms: *at_ms,
-            decisions: number("acts") + number("marks"),
-            expires_ms: body["expires_ms"].as_i64().unwrap_or(0),
-            unrecorded: BTreeMap::new(),
-            dispatched: true,
-        })
-    }
-
-    /// Adds the plan's outcomes. `remote` is true if remote executors run the plan.
-    fn view(self, came: &ScanOutcomes, remote: bool, now_ms: i64) -> ApprovedView {
-        let Approved { plan, by, at_ms, decisions, expires_ms, mut unrecorded, dispatched } = self;
-        let handed = unrecorded.remove(DISPATCHED);
-        let ended = came.statuses.iter().filter(|(status, _)| *status != IN_PROGRESS).map(|(_, n)| n).sum::<u64>();
-        let begun: u64 = came.statuses.values().sum();
-        // A decision that was sent to a remote executor may still run until it has an outcome or expires.
-        let settled = ended + unrecorded.values().sum::<u64>() >= decisions;
-        let ended = dispatched && (settled || !remote || now_ms > expires_ms);
-        let mut all = came.statuses.clone();
-        unrecorded.into_iter().for_each(|(what, n)| *all.entry(what).or_default() += n);
-        if let Some(waiting) = handed.map(|n| n.saturating_sub(begun)).filter(|n| *n > 0) {
-            all.insert(DISPATCHED.to_owned(), waiting);
-        }
-        ApprovedView { plan, by, at_ms, decisions, came: all, freed_bytes: came.bytes, ended }
-    }
-}
-
-/// The most recently approved plan.
-#[derive(Default)]
-pub(super) struct State(Mutex<Option<Approved>>);
-
-impl State {
-    /// The user who approved `plan`, if it is the most recently approved one.
-    pub(super) fn approver_of(&self, plan: Uuid) -> Option<String> {
-        self.last().filter(|last| last.plan == plan).map(|last| last.by)
-    }
-
-    fn last(&self) -> Option<Approved> {
-        self.last_or(None)
-    }
-
-    fn last_or(&self, recorded: Option<&Approved>) -> Option<Approved> {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // An approval that was read while the log was still being indexed may not be the last one.
-        let is_outdated = |last: &Approved| {
-            let is_fully_recorded = last.dispatched && last.unrecorded.is_empty();
-            is_fully_recorded
-                && recorded.is_some_and(|recorded| recorded.plan != last.plan && recorded.at_ms > last.at_ms)
-        };
-        if last.as_ref().is_none_or(is_outdated) {
-            *last = recorded.cloned();
-        }
-        last.clone()
-    }
-
-    fn change(&self, plan: Uuid, by: impl FnOnce(&mut Approved)) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(last) = last.as_mut().filter(|last| last.plan == plan) {
-            by(last);
-        }
-    }
-}
 
 /// What prevents the approval of a selection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -159,35 +45,6 @@ pub(super) struct Obstacles {
 }
 
 impl Console {
-    /// Approved plans with their outcomes, newest first.
-    pub(super) async fn approved(&self, most: usize) -> Result<Vec<ApprovedView>, Failure> {
-        let (records, filter) = (self.audit_index.clone(), self.filter.clone());
-        let found = self.blocking(move || records.last(filter.as_ref(), RecordKind::Approve, most)).await?;
-        let mut known: Vec<_> = found.iter().rev().filter_map(|(record, _)| Approved::from_record(record)).collect();
-        // After a restart only the audit log knows the last approval. A very recent approval is not indexed yet.
-        let last = self.last_approval.last_or(known.first());
-        known.retain(|one| last.as_ref().is_none_or(|last| last.plan != one.plan));
-        known.splice(0..0, last);
-        known.truncate(most);
-        let records = self.audit_index.clone();
-        let with_came = move |one: Approved| Ok((records.outcomes(&one.plan.to_string())?, one));
-        let all: Vec<_> =
-            self.blocking(move || known.into_iter().map(with_came).collect::<Result<_, Failure>>()).await?;
-        Ok(all.into_iter().map(|(came, one)| self.approved_view(one, &came)).collect())
-    }
-
-    /// The most recently approved plan, if `came` has outcomes for it. Does not block.
-    pub(super) fn approved_now(&self, came: &BTreeMap<String, ScanOutcomes>) -> Option<ApprovedView> {
-        let last = self.last_approval.last()?;
-        let came = came.get(&last.plan.to_string())?;
-        Some(self.approved_view(last, came))
-    }
-
-    fn approved_view(&self, approved: Approved, came: &ScanOutcomes) -> ApprovedView {
-        let remote = matches!(self.parts.hands, PlanDispatcher::Signed { .. });
-        approved.view(came, remote, self.parts.clock.now_ms())
-    }
-
     /// Checks whether the selection can be approved now.
     pub(super) async fn obstacles(&self, index: &PlanIndex, selection: &Selection) -> Result<Obstacles, Failure> {
         let (head, caps) = (&index.head, &self.parts.caps);
@@ -243,7 +100,7 @@ impl Console {
 
 /// Approves the selection whose digest the user submitted.
 pub(super) async fn approve(
-    Extracted(console): Extracted<Arc<Console>>,
+    State(console): State<Arc<Console>>,
     Extension(user): Extension<User>,
     fields: Fields,
 ) -> Result<Response, HttpError> {
@@ -309,12 +166,12 @@ pub(super) async fn approve(
         plan: index.scan.id,
         by: user.name.clone(),
         at_ms: console.parts.clock.now_ms(),
-        decisions: selection.ids.len() as u64,
-        expires_ms: index.head.expires_ms,
+        decisions: Some(selection.ids.len() as u64),
+        expires_ms: Some(index.head.expires_ms),
         unrecorded: BTreeMap::new(),
         dispatched: false,
     };
-    *console.last_approval.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(approved);
+    *console.last_approval.0.lock() = Some(approved);
     info!(plan = %index.scan.id, by = user.name, acts = selection.proposed.acts, "a plan was approved");
     let work = console.clone();
     console.parts.tasks.spawn(
@@ -373,7 +230,7 @@ impl Console {
         if self.parts.stop.is_cancelled() {
             return self.count_unrecorded(index, "not begun", 1);
         }
-        let carried = async {
+        let executed = async {
             // A user may have stopped the plan in the meantime.
             match self.parts.scans.gate(index.scan.id).await? {
                 Some(gate) if gate.closed().is_none() => {}
@@ -385,11 +242,10 @@ impl Console {
             }
             execute(executor, &decision, out).await.map(|_| true)
         };
-        match carried.await {
+        match executed.await {
             Ok(true) => {}
             Ok(false) | Err(Failure::Later { .. }) => self.count_unrecorded(index, "not begun", 1),
             Err(e) => {
-                let e: Failure = e;
                 warn!(error = %e, "a decision of an approved plan failed before execution");
                 self.count_unrecorded(index, "failed", 1);
             }

@@ -1,7 +1,7 @@
 //! Handlers for forms. Each change is written to the audit log with the user's name before it takes effect, and uses
 //! the same code as the command line.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Form, FromRequest, Request, State};
@@ -228,7 +228,7 @@ pub(super) async fn protect(
     }
     if !remove {
         let warning = console.check_protection(&protection.subject).await;
-        console.protection_warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(user.name, warning);
+        console.protection_warnings.lock().insert(user.name, warning);
     }
     let done = if remove { "unprotected" } else { "protected" };
     Ok(console.redirect_to(&format!("/marks?done={done}")))
@@ -319,7 +319,7 @@ pub(super) async fn discard(
 /// Starts a session.
 pub(super) async fn log_in(Extension(site): Extension<Arc<Site>>, Form(fields): Pairs) -> Result<Response, HttpError> {
     let token = Fields(fields);
-    let failed = |why: String| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, why);
+    let failed = |e| Failure::new(Class::Bug, e);
     match site.access.log_in(token.required("token")?).map_err(failed)? {
         Some(cookie) => with_cookie(&cookie, "/"),
         None => {

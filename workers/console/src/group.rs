@@ -4,27 +4,23 @@
 //! browser tab cannot act on the target of another.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-use axum::extract::{Request, State};
-use axum::http::StatusCode;
-use axum::response::Response;
-use axum::routing::get;
-use axum::{Extension, Router};
+use axum::Router;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use tower_service::Service;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use crate::access::{Access, User};
+use crate::access::Access;
 use crate::audit_index::{AuditIndex, TargetFilter};
 use crate::exclusion_store::ExclusionStore;
-use crate::internal::PlanOrigin;
 use crate::plan_store::PlanStore;
-use crate::site::{self, Site};
-use crate::{Console, ConsoleParts, HttpError, api, pages};
+use crate::planner::PlanOrigin;
+use crate::site::Site;
+use crate::{Console, ConsoleParts};
 
 /// A target of a [`ConsoleGroup`].
 #[derive(Debug, Clone)]
@@ -57,26 +53,21 @@ pub struct GroupParts {
 pub struct ConsoleGroup {
     pub(crate) members: Vec<Arc<Member>>,
     pub(crate) site: Arc<Site>,
-    folder: PathBuf,
+    directory: PathBuf,
     audit_index: Arc<AuditIndex>,
 }
 
 pub(crate) struct Member {
     pub(crate) target: GroupTarget,
-    site: Arc<Site>,
-    /// The target's console and its routes, or why it has none.
-    joined: Mutex<Result<(Arc<Console>, Router), String>>,
+    pub(crate) site: Arc<Site>,
+    /// The target's console, or why it has none.
+    pub(crate) joined: Mutex<Result<Arc<Joined>, Failure>>,
 }
 
-impl Member {
-    fn joined(&self) -> MutexGuard<'_, Result<(Arc<Console>, Router), String>> {
-        self.joined.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The target's console, or why it has none.
-    pub(crate) fn console(&self) -> Result<Arc<Console>, String> {
-        self.joined().clone().map(|(console, _)| console)
-    }
+pub(crate) struct Joined {
+    pub(crate) console: Arc<Console>,
+    /// Built for the first request.
+    pub(crate) routes: OnceLock<Router>,
 }
 
 impl ConsoleGroup {
@@ -85,7 +76,7 @@ impl ConsoleGroup {
     /// # Errors
     /// When a name is invalid or repeated, or the directory cannot be used.
     pub fn start(parts: GroupParts) -> Result<Arc<ConsoleGroup>, Failure> {
-        let GroupParts { targets, folder, audit, access, clock, stop } = parts;
+        let GroupParts { targets, folder: directory, audit, access, clock, stop } = parts;
         let names: Vec<String> = targets.iter().map(|target| target.name.clone()).collect();
         for (index, name) in names.iter().enumerate() {
             let is_valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -97,12 +88,12 @@ impl ConsoleGroup {
         }
         let member = |target: GroupTarget| {
             let site = Site::new(access.clone(), Some(&target.name), names.clone());
-            let joined = Mutex::new(Err("the first connection attempt is in progress".to_owned()));
+            let joined = Mutex::new(Err(Failure::new(Class::Transient, "the first connection attempt is in progress")));
             Arc::new(Member { target, site, joined })
         };
         let members = targets.into_iter().map(member).collect();
-        let audit_index = AuditIndex::start(&folder, audit, clock, &stop)?;
-        Ok(Arc::new(ConsoleGroup { members, site: Site::new(access, None, names), folder, audit_index }))
+        let audit_index = AuditIndex::start(&directory, audit, clock, &stop)?;
+        Ok(Arc::new(ConsoleGroup { members, site: Site::new(access, None, names), directory, audit_index }))
     }
 
     /// The access control of all targets.
@@ -131,48 +122,19 @@ impl ConsoleGroup {
             .member(&parts.target)
             .ok_or_else(|| Failure::new(Class::Invalid, format!("the console has no target {:?}", parts.target)))?;
         let GroupTarget { name, system, cluster } = member.target.clone();
-        let exclusions = ExclusionStore::new(&self.folder, system, &parts.activity);
-        let plans = PlanStore::open(&self.folder.join("targets").join(&name), exclusions)?;
+        let exclusions = ExclusionStore::new(&self.directory, system, &parts.activity);
+        let plans = PlanStore::open(&self.directory.join("targets").join(&name), exclusions)?;
         let filter = Some(TargetFilter { target: name, cluster });
         let console =
             Console::start_with(system, parts, member.site.clone(), self.audit_index.clone(), filter, plans, origin)?;
-        *member.joined() = Ok((console.clone(), crate::target_routes(console.clone())));
+        *member.joined.lock() = Ok(Arc::new(Joined { console: console.clone(), routes: OnceLock::new() }));
         Ok(console)
     }
 
     /// Shows `target` as unknown, with this cause, until it joins.
     pub fn set_unavailable(&self, target: &str, cause: &str) {
         if let Some(member) = self.member(target) {
-            *member.joined() = Err(cause.to_owned());
+            *member.joined.lock() = Err(Failure::new(Class::Transient, cause));
         }
     }
-
-    /// The list of targets, the login, and the routes of each target below `/targets/NAME`.
-    pub fn routes(self: Arc<Self>) -> Router {
-        let own = Router::new().route("/", get(pages::targets)).merge(api::group_routes()).with_state(self.clone());
-        let mut routes = self.site.guard(own.merge(site::shared_routes()));
-        for member in &self.members {
-            let target = member.site.guard(Router::new().fallback(forward).with_state(member.clone()));
-            routes = routes.nest_service(&member.site.base, target);
-        }
-        routes
-    }
-}
-
-/// Passes a request to the target's console.
-async fn forward(
-    State(member): State<Arc<Member>>,
-    user: Option<Extension<User>>,
-    request: Request,
-) -> Result<Response, HttpError> {
-    // The guard lets anyone reach the login and the assets, but these do not exist below a target.
-    if user.is_none() {
-        return Err(HttpError::not_found("no such page"));
-    }
-    let (_, mut routes) = member.joined().clone().map_err(|cause| {
-        let says = format!("target {} is unavailable: {cause}", member.target.name);
-        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, says)
-    })?;
-    let Ok(response) = routes.call(request).await;
-    Ok(response)
 }

@@ -1,25 +1,12 @@
 //! Items for the `trimtab` program. They are unsupported and can change in any release.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use trimtab_events::PlanNotes;
 use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 
+pub use crate::planner::PlanOrigin;
 use crate::{Console, ConsoleGroup, ConsoleParts};
-
-/// What `trimtab apply` needs to know about the process that saved a plan.
-pub trait PlanOrigin: Send + Sync {
-    /// Records the store of the protections, and the cluster's fingerprint if its identity is not unique.
-    fn record(&self, notes: &mut PlanNotes, fingerprint: &[String]) -> std::io::Result<()>;
-
-    /// The shell command that executes a plan file.
-    fn apply_command(&self, file: &Path) -> Option<String>;
-
-    /// Whether this process must stop before that command can run.
-    fn blocks_apply(&self) -> bool;
-}
 
 /// [`Console::start_for`] or, with a `cluster`, [`Console::start_filtered`].
 pub fn start(

@@ -6,7 +6,8 @@
 //! it for both the `pages` and the read-only `api`. Requests that change state are handled in `commands` and `approve`,
 //! which call the same code as the command line. A [`ConsoleGroup`] serves the consoles of several targets together.
 //!
-//! The hidden module `internal` is unsupported.
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod access;
 mod api;
@@ -18,6 +19,7 @@ pub mod config;
 mod exclusion_store;
 mod files;
 mod group;
+mod guard;
 #[doc(hidden)]
 pub mod internal;
 mod live;
@@ -27,10 +29,9 @@ mod plan_index;
 mod plan_store;
 mod planner;
 mod protection_check;
-mod recovery_progress;
+mod routes;
 mod site;
 mod terms;
-mod timeline;
 mod treemap;
 mod views;
 
@@ -39,12 +40,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use futures::FutureExt;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -58,26 +55,29 @@ pub use crate::compat::Hands;
 pub use access::{Access, Grade, new_token};
 pub use access::{bearer, constant_time_eq};
 pub use api::openapi;
-pub use approve::PlanDispatcher;
 pub use group::{ConsoleGroup, GroupParts, GroupTarget};
+pub use routes::routes;
 
 use audit_index::{AuditIndex, TargetFilter};
 use exclusion_store::ExclusionStore;
-use internal::PlanOrigin;
 use plan_store::PlanStore;
-use planner::PlanRunner;
+use planner::{PlanOrigin, PlanRunner};
 use site::Site;
 use terms::Terms;
+use trimtab_executor::Executor;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::config::System;
 use trimtab_runtime::journal::Journal;
-use trimtab_runtime::worker::Failure;
+use trimtab_runtime::sign::Signer;
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::Planner;
 use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
 use trimtab_state::disks::Disks;
 use trimtab_state::scans::Scans;
 
+/// The number of items per page.
+const PAGE_SIZE: usize = 100;
 /// The maximum number of concurrent blocking reads for pages.
 const MAX_BLOCKING_READS: usize = 4;
 /// The maximum number of concurrent live-update connections.
@@ -125,7 +125,31 @@ pub struct ConsoleParts {
     pub tasks: TaskTracker,
 }
 
-/// The shared state of a running console. Serve it with [`routes`].
+/// How an approved plan is executed.
+pub enum PlanDispatcher {
+    /// Plans cannot be approved. The text gives the reason and an alternative.
+    None(String),
+    /// This process's executor runs the decisions.
+    Executor {
+        /// The executor.
+        executor: Arc<Executor>,
+        /// Publishes the outcomes.
+        out: Publisher,
+        /// The maximum number of concurrent actions.
+        at_once: usize,
+    },
+    /// Decisions are signed and published for remote executors that trust the key.
+    Signed {
+        /// The signing key.
+        signer: Box<Signer>,
+        /// Publishes the decisions.
+        out: Publisher,
+        /// Name of this process.
+        instance: String,
+    },
+}
+
+/// The shared state of a running console. Serve it with [`routes()`].
 pub struct Console {
     parts: ConsoleParts,
     terms: Terms,
@@ -133,19 +157,19 @@ pub struct Console {
     audit_index: Arc<AuditIndex>,
     /// Set if the target is one of several, which share the audit index, the store and the bus.
     filter: Option<TargetFilter>,
-    last_approval: approve::State,
+    last_approval: views::approvals::LastApproval,
     /// The warning about the protection that each user added last.
-    protection_warnings: std::sync::Mutex<HashMap<String, Option<String>>>,
+    protection_warnings: parking_lot::Mutex<HashMap<String, Option<String>>>,
     site: Arc<Site>,
     blocking_permits: Semaphore,
     watchers: Arc<Semaphore>,
     /// The status of the feed of remote outcomes; `None` if the console does not read that feed.
-    hearing: std::sync::Mutex<Option<outcome_feed::FeedStatus>>,
+    hearing: parking_lot::Mutex<Option<outcome_feed::FeedStatus>>,
     /// The cached store data of the overview, and when it was read.
     stored: tokio::sync::Mutex<Option<(tokio::time::Instant, Result<views::StoreStatus, Failure>)>>,
     /// The cached dead letter count, and when it was read. Counting over NATS reads every dead letter.
     dead: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<u64>)>>,
-    recovery_cache: recovery_progress::ProgressCache,
+    recovery_cache: views::ProgressCache,
     /// The latest recovery event for live-update connections.
     recovery_events: tokio::sync::watch::Sender<axum::body::Bytes>,
     /// The disk reports of bookies; unset if the console has no NATS bus.
@@ -216,15 +240,15 @@ impl Console {
             plan_runner,
             audit_index,
             filter,
-            last_approval: approve::State::default(),
-            protection_warnings: std::sync::Mutex::default(),
+            last_approval: views::approvals::LastApproval::default(),
+            protection_warnings: parking_lot::Mutex::default(),
             site,
             blocking_permits: Semaphore::new(MAX_BLOCKING_READS),
             watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
-            hearing: std::sync::Mutex::default(),
+            hearing: parking_lot::Mutex::default(),
             stored: tokio::sync::Mutex::default(),
             dead: tokio::sync::Mutex::default(),
-            recovery_cache: recovery_progress::ProgressCache::default(),
+            recovery_cache: views::ProgressCache::default(),
             recovery_events: tokio::sync::watch::Sender::default(),
             disks: std::sync::OnceLock::new(),
         };
@@ -242,51 +266,6 @@ impl Console {
     pub fn show_disks(&self, disks: Disks) {
         self.disks.get_or_init(|| disks);
     }
-}
-
-/// The console's routes. Health checks, metrics and webhooks are served separately.
-pub fn routes(console: Arc<Console>) -> Router {
-    console.site.clone().guard(target_routes(console).merge(site::shared_routes()))
-}
-
-/// The pages and the API of one target, without access control.
-fn target_routes(console: Arc<Console>) -> Router {
-    let pages = Router::new()
-        .route("/", get(pages::overview))
-        .route("/plan", get(pages::plan))
-        .route("/plan/item/{id}", get(pages::item))
-        .route("/plan/choose", post(commands::choose))
-        .route("/plan/approve", get(pages::approve).post(approve::approve))
-        .route("/plan/file", get(pages::download))
-        .route("/story", get(pages::timeline))
-        .route("/acts", get(pages::acts))
-        .route("/disks", get(pages::disks))
-        .route("/limits", get(pages::limits))
-        .route("/marks", get(pages::marks))
-        .route("/dead", get(pages::dead))
-        .route("/recovery", get(pages::recovery))
-        .route("/live", get(live::live))
-        .route("/live/recovery", get(live::recovery))
-        .route("/look", post(commands::refresh_plan))
-        .route("/record/check", post(commands::verify_log))
-        .route("/scans/confirm", post(commands::confirm))
-        .route("/scans/stop", post(commands::stop))
-        .route("/protect", post(commands::protect))
-        .route("/dead/retry", post(commands::retry))
-        .route("/dead/drop", post(commands::discard));
-    pages
-        .merge(api::routes())
-        .layer(middleware::from_fn_with_state(console.clone(), clear_caches_after_change))
-        .with_state(console)
-}
-
-async fn clear_caches_after_change(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
-    let mutating = site::is_mutating(&request);
-    let response = next.run(request).await;
-    if mutating {
-        console.clear_caches().await;
-    }
-    response
 }
 
 /// An error response: an HTTP status and a message for the user.

@@ -2,8 +2,6 @@
 //! be on other machines. The feed is read independently of the audit worker and consumes nothing. An outcome is shown
 //! only if a trusted key signed it.
 
-use std::sync::PoisonError;
-
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -26,11 +24,11 @@ pub(super) struct FeedStatus {
 impl Console {
     /// The feed's status; `None` if this console does not read the feed.
     pub(super) fn feed_status(&self) -> Option<FeedStatus> {
-        self.hearing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.hearing.lock().clone()
     }
 
     fn update_feed_status(&self, change: impl FnOnce(&mut FeedStatus)) {
-        change(self.hearing.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default());
+        change(self.hearing.lock().get_or_insert_default());
     }
 
     /// Shows on the pages why outcomes from remote executors are unavailable.
@@ -45,7 +43,7 @@ mod over_nats {
     use std::time::Duration;
 
     use trimtab_bus::{JetStream, ResultsCursor};
-    use trimtab_events::Event;
+    use trimtab_events::{Body, Event};
     use trimtab_target_api::Class;
 
     use super::Console;
@@ -126,8 +124,13 @@ mod over_nats {
             }
             let Ok(body) = event.body() else { return Ok(()) };
             let Some((_, entry)) = entry_for_event(event, &body, String::new())? else { return Ok(()) };
-            let at_ms = entry.body["ended_ms"].as_i64().or(entry.body["at_ms"].as_i64());
-            let at_ms = at_ms.unwrap_or(event.time.as_millisecond());
+            let at_ms = match &body {
+                Body::Outcome(outcome) => outcome.ended_ms,
+                Body::RecoveryOutcome(outcome) => outcome.ended_ms,
+                Body::ScanReport(report) => report.ended_ms,
+                Body::Notice(notice) => notice.at_ms,
+                _ => event.time.as_millisecond(),
+            };
             let Entry { kind, id, subject, trace_id, body } = entry;
             self.audit_index.add_remote_record(&Record { seq: 0, at_ms, kind, id, subject, trace_id, body })
         }

@@ -1,14 +1,15 @@
 //! Creates plans as `trimtab plan` does: at startup, at an interval and on request.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use trimtab_events::{ScanRef, Scope};
+use trimtab_events::{PlanNotes, ScanRef, Scope};
 use trimtab_state::cluster::read_fingerprint;
 use trimtab_target_api::internal::is_recorded_cluster;
 use trimtab_target_api::{Class, Inventory};
@@ -16,12 +17,23 @@ use uuid::Uuid;
 
 use super::exclusion_store::{Choice, Exclusions};
 use super::files::io_failure;
-use super::internal::PlanOrigin;
 use super::plan_index::{PlanIndex, SelectedItems, Selection};
 use super::plan_store::PlanStore;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::{Planner, Spool};
+
+/// What `trimtab apply` needs to know about the process that saved a plan.
+pub trait PlanOrigin: Send + Sync {
+    /// Records the store of the protections, and the cluster's fingerprint if its identity is not unique.
+    fn record(&self, notes: &mut PlanNotes, fingerprint: &[String]) -> std::io::Result<()>;
+
+    /// The shell command that executes a plan file.
+    fn apply_command(&self, file: &Path) -> Option<String>;
+
+    /// Whether this process must stop before that command can run.
+    fn blocks_apply(&self) -> bool;
+}
 
 /// The progress of planning.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -44,7 +56,7 @@ pub(super) struct PlanRunner {
     store: Mutex<PlanStore>,
     pub(super) origin: Option<Arc<dyn PlanOrigin>>,
     clock: Clock,
-    present: RwLock<Option<Arc<PlanIndex>>>,
+    latest: RwLock<Option<Arc<PlanIndex>>>,
     state: Mutex<PlanningState>,
     items: AtomicU64,
     requested: Notify,
@@ -73,25 +85,21 @@ impl PlanRunner {
         origin: Option<Arc<dyn PlanOrigin>>,
         clock: Clock,
     ) -> PlanRunner {
-        let (state, present, items, requested, first_run) = Default::default();
+        let (state, latest, items, requested, first_run) = Default::default();
         let store = Mutex::new(store);
-        PlanRunner { planner, scope, now_ms, store, origin, clock, present, state, items, requested, first_run }
-    }
-
-    fn store(&self) -> MutexGuard<'_, PlanStore> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        PlanRunner { planner, scope, now_ms, store, origin, clock, latest, state, items, requested, first_run }
     }
 
     /// Changes the selection of the latest plan and of all later ones. Blocks.
     pub(super) fn choose(&self, choices: Vec<Choice>, user: &str) -> Result<(), Failure> {
-        let store = self.store();
+        let store = self.store.lock();
         let exclusions = store.choose(choices, user)?;
         self.latest().map_or(Ok(()), |index| index.exclude(&exclusions))
     }
 
     /// Reads the selection, with up to `most` items of each group, and saves its file. Blocks.
     pub(super) fn review(&self, most: usize) -> Result<Option<Review>, Failure> {
-        let store = self.store();
+        let store = self.store.lock();
         let Some(index) = self.latest() else { return Ok(None) };
         let (selection, items) = index.selection_with_items(most)?;
         let other_exclusions = index.without_action(store.exclusions.current()?)?;
@@ -104,11 +112,11 @@ impl PlanRunner {
 
     /// The latest plan.
     pub(super) fn latest(&self) -> Option<Arc<PlanIndex>> {
-        self.present.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.latest.read().clone()
     }
 
     pub(super) fn state(&self) -> PlanningState {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let state = self.state.lock().clone();
         PlanningState { items: self.items.load(Ordering::Relaxed), ..state }
     }
 
@@ -131,13 +139,11 @@ impl PlanRunner {
         Ok((!is_same).then_some(identity))
     }
 
-    /// Requests a new plan. The request is ignored, and `false` returned, while planning is in progress.
-    pub(super) fn request_plan(&self) -> bool {
-        let idle = self.state().since_ms.is_none();
-        if idle && self.planner.is_some() {
+    /// Requests a new plan. The request is ignored while planning is in progress.
+    pub(super) fn request_plan(&self) {
+        if self.state().since_ms.is_none() && self.planner.is_some() {
             self.requested.notify_one();
         }
-        idle
     }
 
     /// Creates a plan at startup, at each interval and on request, until `stop` is cancelled.
@@ -146,29 +152,18 @@ impl PlanRunner {
             return;
         }
         loop {
-            let plan_runner = self.clone();
-            let handle = tokio::runtime::Handle::current();
-            self.change(|state| state.since_ms = Some(plan_runner.clock.now_ms()));
+            self.state.lock().since_ms = Some(self.clock.now_ms());
+            let (runner, stopped, handle) = (self.clone(), stop.clone(), tokio::runtime::Handle::current());
             // Planning writes to disk as it goes, so it needs a blocking thread.
-            let create_plan = {
-                let (plan_runner, stop) = (self.clone(), stop.clone());
-                tokio::task::spawn_blocking(move || {
-                    handle.block_on(async {
-                        tokio::select! {
-                            biased;
-                            () = stop.cancelled() => Ok(()),
-                            result = plan_runner.create_plan() => result,
-                        }
-                    })
-                })
-            };
+            let create_plan = tokio::task::spawn_blocking(move || {
+                handle.block_on(stopped.run_until_cancelled(runner.create_plan())).unwrap_or(Ok(()))
+            });
             let result = create_plan.await.unwrap_or_else(|e| Err(Failure::new(Class::Bug, e)));
             if let Err(e) = &result {
                 warn!(error = %e, "the console cannot create a plan");
             }
-            self.change(|state| {
-                *state = PlanningState { failed: result.err().map(|e| e.to_string()), ..PlanningState::default() }
-            });
+            let failed = result.err().map(|e| e.to_string());
+            *self.state.lock() = PlanningState { failed, ..PlanningState::default() };
             self.first_run.cancel();
             let next = async {
                 match every {
@@ -183,10 +178,6 @@ impl PlanRunner {
                 () = next => {}
             }
         }
-    }
-
-    fn change(&self, by: impl FnOnce(&mut PlanningState)) {
-        by(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Creates and indexes one plan.
@@ -207,19 +198,19 @@ impl PlanRunner {
         };
         let (planned, mut notes, _) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
         notes.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let path = self.store().index_path(scan.id);
+        let path = self.store.lock().index_path(scan.id);
         self.origin.iter().try_for_each(|origin| origin.record(&mut notes, &fingerprint)).map_err(io_failure(&path))?;
         let head = planner.head(identity, self.scope.clone(), now_ms, &planned);
         let mut index = PlanIndex::build(&path, head, scan, spool.lines().map_err(io_failure(&path))?)?;
         index.notes = notes;
-        let exclusions = self.store().exclusions.clone();
+        let exclusions = self.store.lock().exclusions.clone();
         let exclusions = exclusions.recognise(planner.inventory.as_ref(), &fingerprint).await?;
-        let mut store = self.store();
+        let mut store = self.store.lock();
         store.exclusions = exclusions;
         index.exclude(&store.exclusions.current()?)?;
         store.save(&index, &index.selection()?)?;
         info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console created a plan");
-        *self.present.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(index));
+        *self.latest.write() = Some(Arc::new(index));
         Ok(())
     }
 }

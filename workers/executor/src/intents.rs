@@ -2,9 +2,10 @@
 //! in memory. The audit log has the finished ones.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use trimtab_policy::mutant;
 use trimtab_runtime::journal::{Journal, JournalError};
 
@@ -41,7 +42,7 @@ impl Intents {
     }
 
     pub(crate) async fn get(&self, key: &str) -> Result<Option<IntentState>, JournalError> {
-        let state = self.lock().get(key).copied();
+        let state = self.states.lock().get(key).copied();
         if state.is_some() {
             return Ok(state);
         }
@@ -49,19 +50,19 @@ impl Intents {
     }
 
     async fn is_finished(&self, key: &str) -> Result<bool, JournalError> {
-        let is_reopened = self.lock_reopened().contains_key(key);
+        let is_reopened = self.reopened.lock().contains_key(key);
         Ok(!is_reopened && self.journal.read_last_outcome(key).await?.is_some())
     }
 
     /// Notes that the action's intent is in the audit log.
     pub(crate) fn start(&self, key: String) {
-        self.lock().insert(key, IntentState::Running);
+        self.states.lock().insert(key, IntentState::Running);
     }
 
     /// Notes that the action's outcome is in the audit log.
     pub(crate) fn close(&self, key: &str) {
-        self.lock_reopened().remove(key);
-        let mut states = self.lock();
+        self.reopened.lock().remove(key);
+        let mut states = self.states.lock();
         match states.get_mut(key) {
             Some(IntentState::Open) => drop(states.remove(key)),
             // The guard of the task that owns the action removes it.
@@ -72,16 +73,21 @@ impl Intents {
 
     /// Allows one more attempt at a closed action.
     pub(crate) fn reopen(&self, key: String, reserved_bytes: Option<u64>) {
-        self.lock_reopened().insert(key, reserved_bytes);
+        self.reopened.lock().insert(key, reserved_bytes);
     }
 
     /// The bytes that the last attempt at a reopened action has reserved from its scan's budget.
     pub(crate) fn earlier_reservation(&self, key: &str) -> Option<u64> {
-        self.lock_reopened().get(key).copied().flatten()
+        self.reopened.lock().get(key).copied().flatten()
     }
 
     pub(crate) fn open_keys(&self) -> BTreeSet<String> {
-        self.lock().iter().filter(|(_, state)| **state == IntentState::Open).map(|(key, _)| key.clone()).collect()
+        self.states
+            .lock()
+            .iter()
+            .filter(|(_, state)| **state == IntentState::Open)
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     /// Claims a new or open action, and returns its previous state. If that is `None` or `Open`, the caller now owns
@@ -100,7 +106,7 @@ impl Intents {
     }
 
     fn claim_in_memory(&self, key: &str) -> Option<IntentState> {
-        let mut states = self.lock();
+        let mut states = self.states.lock();
         let previous = match states.get(key).copied() {
             Some(IntentState::Closed) if mutant!(ForgetFinishedAction) => None,
             Some(IntentState::Claimed | IntentState::Running) if mutant!(ForgetRunningAction) => None,
@@ -116,7 +122,7 @@ impl Intents {
 
     /// Claims an action only if it is open. On success the caller must take a [`guard`](Intents::guard).
     pub(crate) fn claim_if_open(&self, key: &str) -> bool {
-        let mut states = self.lock();
+        let mut states = self.states.lock();
         let Some(state @ IntentState::Open) = states.get_mut(key) else { return false };
         *state = IntentState::Running;
         true
@@ -124,15 +130,6 @@ impl Intents {
 
     pub(crate) fn guard<'a>(&'a self, key: &'a str) -> ClaimGuard<'a> {
         ClaimGuard { intents: self, key }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, IntentState>> {
-        // Poisoning is harmless: no update of the map takes more than one step.
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock_reopened(&self) -> MutexGuard<'_, HashMap<String, Option<u64>>> {
-        self.reopened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -144,7 +141,7 @@ pub(crate) struct ClaimGuard<'a> {
 
 impl Drop for ClaimGuard<'_> {
     fn drop(&mut self) {
-        let mut states = self.intents.lock();
+        let mut states = self.intents.states.lock();
         match states.get_mut(self.key) {
             Some(state @ IntentState::Running) => {
                 *state = IntentState::Open;

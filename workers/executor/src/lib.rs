@@ -17,6 +17,9 @@
 //! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
 //! state that all steps share. [`compaction`] takes the same steps for requests to bookies. [`retention`] determines
 //! which audit records may be archived.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 pub mod apply;
 mod audit_log;

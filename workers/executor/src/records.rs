@@ -1,13 +1,9 @@
 //! The bodies of the executor's audit-log records. The body of an outcome record is the [`Outcome`] itself.
-//!
-//! The types for reading are separate from those for writing. They accept any JSON and treat a missing or malformed
-//! field as absent, so a record from another version cannot keep the executor from starting, and an action is still
-//! recognised by its ids when the rest of its record is unreadable.
 
 use serde::Serialize;
 use serde_json::Value;
-use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Log, Outcome, ScanRef, SubscriberCandidate, TopicState};
+use trimtab_runtime::internal::audit::{IntentView, OutcomeView};
 
 /// Identifies an action. The same decision in a later scan is a different action.
 pub(crate) fn action_key(decision: &Decision) -> String {
@@ -48,21 +44,18 @@ pub(crate) struct StoredIntent {
 
 impl StoredIntent {
     pub(crate) fn read(body: &Value) -> StoredIntent {
-        let topic = match SubscriberCandidate::from_json_value(&body["evidence"]) {
-            Ok(SubscriberCandidate { log: Log::Pulsar(topic), .. }) => Some(*topic),
-            _ => LedgerCandidate::from_json_value(&body["evidence"]).ok(),
+        let intent = IntentView(body);
+        let topic = match intent.evidence().parse() {
+            Some(SubscriberCandidate { log: Log::Pulsar(topic), .. }) => Some(*topic),
+            _ => intent.evidence().parse(),
         };
-        StoredIntent {
-            topic,
-            decision: Decision::from_json_value(&body["decision"]).ok(),
-            before: TopicState::from_json_value(&body["before"]).ok(),
-        }
+        StoredIntent { topic, decision: intent.decision().parse(), before: intent.before().parse() }
     }
 }
 
 /// Reads a whole outcome. `None` if it is malformed.
 pub(crate) fn read_outcome(body: &Value) -> Option<Outcome> {
-    Outcome::from_json_value(body).ok()
+    OutcomeView(body).parse()
 }
 
 #[cfg(test)]

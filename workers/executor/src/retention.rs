@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::journal::{Record, RecordKind};
+use trimtab_runtime::internal::audit::AuditEvent;
+use trimtab_runtime::journal::Record;
 
 use crate::compaction::undo_deadline_of;
 
@@ -15,9 +16,11 @@ const MARGIN_MS: i64 = 2 * 24 * 3600 * 1000;
 pub fn reason_to_keep(record: &Record, gc_wait: Duration, now_ms: i64) -> Option<String> {
     let id = &record.id;
     // Only the log prevents a second execution until the decision expires.
-    let expires_ms = match (record.kind, record.body["decision"]["expires_ms"].as_i64()) {
-        (RecordKind::Intent, None) => return Some(format!("the expiry of decision {id} is unknown")),
-        (RecordKind::Intent, expires_ms) => expires_ms,
+    let expires_ms = match AuditEvent::of(record) {
+        AuditEvent::Intent(intent) => match intent.decision().expires_ms() {
+            None => return Some(format!("the expiry of decision {id} is unknown")),
+            expires_ms => expires_ms,
+        },
         _ => None,
     };
     let deadlines = [

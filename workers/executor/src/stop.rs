@@ -1,8 +1,9 @@
 //! Stops a target after an action that had an effect which its decision did not list.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trimtab_events::{Decision, LedgerCandidate, Reason};
 use trimtab_policy::internal::{Change, Circumstances, compare_topic};
 use trimtab_runtime::worker::Failure;
@@ -42,13 +43,9 @@ impl TargetStop {
         TargetStop { scans, target, unsaved: Arc::default() }
     }
 
-    fn unsaved(&self) -> MutexGuard<'_, BTreeMap<Uuid, Stop>> {
-        self.unsaved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Why no action may start, if the target is stopped.
     pub(crate) async fn refusal(&self) -> Result<Option<Skipped>, Failure> {
-        let unsaved = self.unsaved().values().next().cloned();
+        let unsaved = self.unsaved.lock().values().next().cloned();
         let stop = if unsaved.is_some() { unsaved } else { Stops(&self.scans).latest(&self.target).await? };
         Ok(stop.map(|stop| Skipped { rule: STOPPED, says: stop.to_string(), alive: false }))
     }
@@ -58,15 +55,15 @@ impl TargetStop {
         let stop =
             Stop { target: self.target.clone(), decision: decision.id, subject: decision.subject.clone(), found };
         tracing::error!("{stop}");
-        self.unsaved().insert(decision.id, stop);
+        self.unsaved.lock().insert(decision.id, stop);
     }
 
     /// Stores the stop that an action has raised, if any, and adds it to the conclusion. Call it before the outcome is
     /// recorded: after an error or a crash, the open intent then has the action verified again.
     pub(crate) async fn save(&self, decision: &Decision, conclusion: &mut Conclusion) -> Result<(), Failure> {
-        let Some(stop) = self.unsaved().get(&decision.id).cloned() else { return Ok(()) };
+        let Some(stop) = self.unsaved.lock().get(&decision.id).cloned() else { return Ok(()) };
         Stops(&self.scans).add(&stop).await?;
-        self.unsaved().remove(&decision.id);
+        self.unsaved.lock().remove(&decision.id);
         conclusion.reasons.insert(0, reason(UNPLANNED, stop.to_string()));
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! Makes the actions on one Pulsar topic take turns, because each loads and unloads the topic under the others.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use trimtab_events::names::partitioned_topic_of;
 use trimtab_events::{Candidate, Decision, LastLedger, LedgerCandidate, Loaded, Verdict};
@@ -24,7 +25,7 @@ struct TopicLedgers(Mutex<(Uuid, HashMap<String, i64>)>);
 
 impl TopicLedgers {
     fn set(&self, decision: &Decision, id: i64) {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         if latest.0 != decision.scan.id {
             *latest = (decision.scan.id, HashMap::new());
         }
@@ -32,7 +33,7 @@ impl TopicLedgers {
     }
 
     fn get(&self, decision: &Decision) -> Option<i64> {
-        let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = self.0.lock();
         latest.1.get(topic_of(decision)).copied().filter(|_| latest.0 == decision.scan.id)
     }
 }
@@ -59,7 +60,7 @@ impl Turns {
     }
 
     fn lock_of(&self, topic: &str) -> Arc<RwLock<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(topic).and_then(Weak::upgrade).unwrap_or_default();
         locks.insert(topic.to_owned(), Arc::downgrade(&lock));

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::index::OpenIntents;
 use super::segments::{self, ArchivedPrefix, segment_path, sync_parent};
 use super::{JournalError, Record, RecordPosition, Tail};
+use crate::internal::audit::AuditEvent;
 
 /// What [`archive`] did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -86,7 +87,7 @@ fn select(
         let each = |record: Record, position: RecordPosition| {
             newest_ms = newest_ms.max(record.at_ms);
             // An intent stays as long as its outcome must, because `undo` reads both.
-            let closed = open.add(record.kind, &record.body, position);
+            let closed = open.add(AuditEvent::of(&record), position);
             keep(closed.map_or(position.at, |intent| intent.at), &|| reason_to_keep(&record));
         };
         tail.read_while(|tail| end.is_none_or(|end| tail.position.offset < end), each)?;

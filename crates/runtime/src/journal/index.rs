@@ -11,8 +11,8 @@ mod keys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use self::database::Database;
@@ -38,13 +38,8 @@ struct State {
 }
 
 impl Index {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: lookups change nothing, and no record is acknowledged after its writer has panicked.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn lock_if_usable(&self) -> Result<MutexGuard<'_, State>, JournalError> {
-        let state = self.lock();
+        let state = self.0.lock();
         state.failure.clone().map_or(Ok(state), Err)
     }
 
@@ -120,7 +115,7 @@ impl Journal {
     }
 
     async fn look_up<T>(&self, lookup: impl Fn() -> Result<T, JournalError>) -> Result<T, JournalError> {
-        let generation = self.index.lock().generation;
+        let generation = self.index.0.lock().generation;
         match lookup() {
             Ok(found) => return Ok(found),
             Err(e) => warn!(error = %e, "a lookup failed; rebuilding the index of the audit log"),

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::line::{hex, parse_line};
-use super::{Entry, JournalError, RecordKind};
+use super::{Entry, JournalError};
+use crate::internal::audit::AuditEvent;
 
 /// The extension of the directory of a log's sealed segments.
 pub(super) const DIRECTORY_EXTENSION: &str = "segments";
@@ -125,9 +126,9 @@ pub(super) fn read_start(file: &File) -> io::Result<ChainPosition> {
     let mut bytes = vec![0; file.metadata()?.len().min(MAX_HEADER_BYTES) as usize];
     let length = file.read_at(&mut bytes, 0)?;
     let parse = |line: &[u8]| {
-        let (record, ..) = parse_line(line).ok().filter(|(record, ..)| record.kind == RecordKind::Note)?;
-        let segment = &record.body["segment"];
-        let (offset, head) = (segment["offset"].as_u64()?, decode(segment["previous"].as_str()?)?);
+        let (record, ..) = parse_line(line).ok()?;
+        let AuditEvent::Note(note) = AuditEvent::of(&record) else { return None };
+        let (offset, head) = (note.segment().offset()?, decode(note.segment().previous())?);
         Some(ChainPosition { offset, records: record.seq, head })
     };
     Ok(bytes[..length].split(|byte| *byte == b'\n').next().and_then(parse).unwrap_or_default())

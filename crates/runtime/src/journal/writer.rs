@@ -165,11 +165,9 @@ impl Writer {
             if entries.is_empty() {
                 continue;
             }
-            let written = self.append(&entries);
+            let written = self.append(&entries).map_err(|e| JournalError::new(&self.path, "cannot be written", e));
             for (index, reply) in replies.into_iter().enumerate() {
-                let answer = written.as_ref().map(|first| first + index as u64);
-                let answer = answer.map_err(|e| JournalError::new(&self.path, "cannot be written", e));
-                let _ = reply.send(answer);
+                let _ = reply.send(written.clone().map(|first| first + index as u64));
                 pending.fetch_sub(1, Ordering::SeqCst);
             }
             self.save_index();

@@ -2,13 +2,14 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_runtime::journal::{self, RecordKind, Tail};
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
 
 use super::ingest::index_record;
 use super::{AuditFile, AuditIndex, AuditUpdate, FollowedFile, Inner, index_failure};
@@ -55,18 +56,18 @@ impl AuditIndex {
     /// Verifies every file from its first record up to the indexed position. Only this detects changes to records that
     /// were already indexed. Blocks while it reads and hashes the files. [`Self::files`] reports the result.
     pub(crate) fn verify(&self) {
-        let _one = self.checking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.checking.lock();
         let known: Vec<(PathBuf, AuditFile)> =
-            self.states().iter().map(|(path, file)| (path.clone(), file.clone())).collect();
+            self.states.lock().iter().map(|(path, file)| (path.clone(), file.clone())).collect();
         for (path, known) in known.into_iter().filter(|(_, known)| known.damaged.is_none() && known.records > 0) {
             let again = verify_file(&path, &known);
-            let mut states = self.states();
+            let mut states = self.states.lock();
             let Some(file) = states.get_mut(&path) else { continue };
             match again {
                 Ok(()) => file.checked_ms = Some(self.clock.now_ms()),
                 Err(why) => {
-                    warn!(error = why, "the audit log failed verification");
-                    file.damaged.get_or_insert(why);
+                    warn!(error = why.to_string(), "the audit log failed verification");
+                    file.damaged.get_or_insert(why.to_string());
                     // Make open pages show the failure.
                     let _ = self.live.send(Arc::default());
                 }
@@ -86,7 +87,7 @@ impl AuditIndex {
         };
         let mut more = false;
         for path in paths {
-            let mut inner = self.inner();
+            let mut inner = self.inner.lock();
             if !inner.files.contains_key(&path) {
                 let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
                 inner
@@ -94,7 +95,7 @@ impl AuditIndex {
                     .execute("INSERT OR IGNORE INTO files (path) VALUES (?1)", [path.to_string_lossy()])
                     .map_err(index_failure)?;
                 let id = inner.db.last_insert_rowid();
-                self.states().insert(path.clone(), AuditFile { name, ..AuditFile::default() });
+                self.states.lock().insert(path.clone(), AuditFile { name, ..AuditFile::default() });
                 inner.files.insert(path.clone(), FollowedFile { id, tail: Tail::new(&path), read_to_end: None });
             }
             more |= self.read_batch(&mut inner, &path)?;
@@ -104,7 +105,7 @@ impl AuditIndex {
 
     fn read_batch(&self, inner: &mut Inner, path: &Path) -> Result<bool, Failure> {
         let Inner { db, files } = inner;
-        let (Some(file), Some(state)) = (files.get_mut(path), self.states().get(path).cloned()) else {
+        let (Some(file), Some(state)) = (files.get_mut(path), self.states.lock().get(path).cloned()) else {
             return Ok(false);
         };
         let version = std::fs::metadata(path).ok().map(|meta| (meta.ino(), meta.len()));
@@ -139,7 +140,7 @@ impl AuditIndex {
             }
         };
         // A concurrent verification may have found damage in the meantime.
-        let mut states = self.states();
+        let mut states = self.states.lock();
         let before = states.get(path).cloned().unwrap_or_default();
         let (damaged, checked_ms) = (before.damaged.clone().or(state.damaged), before.checked_ms.max(state.checked_ms));
         let state = AuditFile { damaged, checked_ms, ..state };
@@ -156,14 +157,14 @@ impl AuditIndex {
 }
 
 /// Verifies that a log still begins with the records that were indexed, as far as they have not been archived since.
-fn verify_file(path: &Path, known: &AuditFile) -> Result<(), String> {
-    let chain = Tail::new(path).read_to(known.records, |_, _| {}).map_err(|e| e.to_string())?;
-    if chain.records < known.records {
-        return Err(format!("{}: the record count fell from {} to {}", path.display(), known.records, chain.records));
-    }
-    if chain.records == known.records && chain.head != known.head {
-        let why = "the hash chain is valid, but the records differ from those read earlier";
-        return Err(format!("{}: {why}", path.display()));
-    }
-    Ok(())
+fn verify_file(path: &Path, known: &AuditFile) -> Result<(), Failure> {
+    let chain = Tail::new(path).read_to(known.records, |_, _| {})?;
+    let why = if chain.records < known.records {
+        format!("the record count fell from {} to {}", known.records, chain.records)
+    } else if chain.records == known.records && chain.head != known.head {
+        "the hash chain is valid, but the records differ from those read earlier".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Class::Invalid, format!("{}: {why}", path.display())))
 }

@@ -1,8 +1,8 @@
 //! The schema of the index, and how a record is added to it.
 
-use rusqlite::{Connection, OptionalExtension, params};
-use serde_json::Value;
+use rusqlite::{Connection, OptionalExtension, Params, params};
 use trimtab_events::STORAGE;
+use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, RecoveryView, kind_name, target_of};
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
@@ -14,7 +14,7 @@ pub(super) const TABLES: &str = "
     CREATE TABLE files (id INTEGER PRIMARY KEY, path TEXT NOT NULL UNIQUE);
     CREATE TABLE records (
         id INTEGER PRIMARY KEY, at_ms INTEGER NOT NULL, kind TEXT NOT NULL, ref TEXT NOT NULL, scan TEXT NOT NULL, subject TEXT NOT NULL,
-        trace TEXT NOT NULL, file INTEGER NOT NULL, seq INTEGER NOT NULL, at INTEGER NOT NULL, length INTEGER NOT NULL, body TEXT,
+        trace TEXT NOT NULL, file INTEGER NOT NULL, at INTEGER NOT NULL, length INTEGER NOT NULL, body TEXT,
         target TEXT NOT NULL
     );
     CREATE INDEX by_subject ON records (subject, at_ms, id);
@@ -24,7 +24,7 @@ pub(super) const TABLES: &str = "
     CREATE TABLE acts (
         id INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, begun_ms INTEGER NOT NULL, at_ms INTEGER NOT NULL, subject TEXT NOT NULL,
         decision TEXT NOT NULL, scan TEXT NOT NULL, verdict TEXT NOT NULL, status TEXT NOT NULL, ledgers INTEGER NOT NULL,
-        bytes INTEGER NOT NULL, predicted INTEGER NOT NULL, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL,
+        bytes INTEGER, predicted INTEGER, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL,
         target TEXT NOT NULL
     );
     CREATE INDEX newest ON acts (at_ms, id);
@@ -35,25 +35,21 @@ pub(super) const TABLES: &str = "
         scan TEXT NOT NULL, status TEXT NOT NULL, acts INTEGER NOT NULL, bytes INTEGER NOT NULL, PRIMARY KEY (scan, status)
     ) WITHOUT ROWID;
     CREATE TRIGGER begun AFTER INSERT ON acts BEGIN
-        INSERT INTO came VALUES (new.scan, new.status, 1, new.bytes)
+        INSERT INTO came VALUES (new.scan, new.status, 1, coalesce(new.bytes, 0))
             ON CONFLICT (scan, status) DO UPDATE SET acts = acts + 1, bytes = bytes + excluded.bytes;
     END;
     CREATE TRIGGER went_on AFTER UPDATE ON acts BEGIN
-        UPDATE came SET acts = acts - 1, bytes = bytes - old.bytes WHERE scan = old.scan AND status = old.status;
-        INSERT INTO came VALUES (new.scan, new.status, 1, new.bytes)
+        UPDATE came SET acts = acts - 1, bytes = bytes - coalesce(old.bytes, 0) WHERE scan = old.scan AND status = old.status;
+        INSERT INTO came VALUES (new.scan, new.status, 1, coalesce(new.bytes, 0))
             ON CONFLICT (scan, status) DO UPDATE SET acts = acts + 1, bytes = bytes + excluded.bytes;
     END;
     CREATE TABLE outcomes (key TEXT PRIMARY KEY) WITHOUT ROWID;
     CREATE TABLE recoveries (
         key TEXT PRIMARY KEY, at_ms INTEGER NOT NULL, run TEXT NOT NULL, host TEXT NOT NULL, log_dir TEXT NOT NULL, folder TEXT NOT NULL,
-        state TEXT NOT NULL, segments INTEGER NOT NULL, cut_bytes INTEGER NOT NULL, why TEXT NOT NULL
+        state TEXT NOT NULL, segments INTEGER NOT NULL, cut_bytes INTEGER, why TEXT NOT NULL
     ) WITHOUT ROWID;
     CREATE INDEX by_dir ON recoveries (host, log_dir, run);
 ";
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
 
 #[cfg(feature = "nats")]
 impl super::AuditIndex {
@@ -62,15 +58,14 @@ impl super::AuditIndex {
     /// # Errors
     /// When the index cannot be written.
     pub(crate) fn add_remote_record(&self, record: &Record) -> Result<(), Failure> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let act = index_record(&inner.db, 0, record, None)?;
         self.publish_actions(&inner.db, act.into_iter().collect())
     }
 }
 
-/// The serialised name of a record kind.
-pub(crate) fn kind_name(kind: RecordKind) -> String {
-    serde_json::to_value(kind).ok().and_then(|kind| kind.as_str().map(str::to_owned)).unwrap_or_default()
+fn execute(db: &Connection, sql: &str, values: impl Params) -> Result<usize, Failure> {
+    db.prepare_cached(sql).and_then(|mut statement| statement.execute(values)).map_err(index_failure)
 }
 
 /// Indexes a record and returns the action that it changed, if any.
@@ -80,113 +75,63 @@ pub(super) fn index_record(
     record: &Record,
     place: Option<RecordPosition>,
 ) -> Result<Option<Action>, Failure> {
-    let body = &record.body;
-    let scan = match record.kind {
-        RecordKind::Intent => text(&body["decision"]["scan"]["id"]),
-        RecordKind::Outcome | RecordKind::Evidence => text(&body["scan"]["id"]),
-        _ => "",
-    };
-    if record.kind == RecordKind::Outcome {
-        // The executor and the audit worker both log the same outcome.
-        if db
-            .execute("INSERT OR IGNORE INTO outcomes VALUES (?1)", [journal::key_of_outcome(body)])
-            .map_err(index_failure)?
-            == 0
-        {
-            return Ok(None);
-        }
+    let Record { at_ms, kind, id, subject, trace_id, body, .. } = record;
+    // The executor and the audit worker both log the same outcome.
+    let sql = "INSERT OR IGNORE INTO outcomes VALUES (?1)";
+    if *kind == RecordKind::Outcome && execute(db, sql, [journal::key_of_outcome(body)])? == 0 {
+        return Ok(None);
     }
-    let target = body["target"].as_str().unwrap_or_else(|| text(&body["decision"]["target"]));
-    let own_scan = if matches!(record.kind, RecordKind::Scan | RecordKind::Approve) { &record.id } else { scan };
+    let event = AuditEvent::of(record);
+    let (scan, target) = (event.scan().unwrap_or_default(), target_of(record).unwrap_or_default());
+    let own_scan = if matches!(kind, RecordKind::Scan | RecordKind::Approve) { id } else { scan };
     if !target.is_empty() && !own_scan.is_empty() {
-        let insert = db.prepare_cached("INSERT OR IGNORE INTO scan_targets VALUES (?1, ?2)");
-        insert.and_then(|mut insert| insert.execute([target, own_scan])).map_err(index_failure)?;
+        execute(db, "INSERT OR IGNORE INTO scan_targets VALUES (?1, ?2)", [target, own_scan])?;
     }
-    let kept = match place {
-        Some(_) => None,
-        None => Some(serde_json::to_string(record).map_err(index_failure)?),
-    };
+    let copy = place.is_none().then(|| serde_json::to_string(record)).transpose().map_err(index_failure)?;
     let (at, length) = place.map_or((0, 0), |place| (place.at as i64, place.length as i64));
-    let row = params![
-        record.at_ms,
-        kind_name(record.kind),
-        record.id,
-        scan,
-        record.subject,
-        record.trace_id,
-        file,
-        record.seq as i64,
-        at,
-        length,
-        kept,
-        target
-    ];
-    let sql = "INSERT INTO records (at_ms, kind, ref, scan, subject, trace, file, seq, at, length, body, target) \
-               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12)";
-    db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;
-    match record.kind {
-        RecordKind::Intent => {
-            let decision = &body["decision"];
-            let row = params![
-                format!("{}/{scan}", record.id),
-                record.at_ms,
-                record.subject,
-                record.id,
-                scan,
-                text(&decision["verdict"]),
-                decision["bytes"].as_i64().unwrap_or(0),
-                record.trace_id,
-                target,
-            ];
-            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
-                       VALUES (?1, ?2, ?2, ?3, ?4, ?5, ?6, 'under way', 0, 0, ?7, ?8, '', '', ?9) ON CONFLICT (key) DO NOTHING";
-            db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;
-        }
-        RecordKind::Outcome => {
-            let row = params![
-                format!("{}/{scan}", record.id),
-                record.at_ms,
-                record.subject,
-                record.id,
-                scan,
-                text(&body["verdict"]),
-                text(&body["status"]),
-                trimtab_events::Outcome::freed_count_of(body) as i64,
-                body["freed_bytes"].as_i64().unwrap_or(0),
-                body["predicted_bytes"].as_i64().unwrap_or(0),
-                record.trace_id,
-                text(&body["executor"]),
-                if body["reasons"][0]["rule"] == STORAGE { "" } else { text(&body["reasons"][0]["says"]) },
-                body["started_ms"].as_i64().unwrap_or(record.at_ms),
-                target,
-            ];
-            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
-                       VALUES (?1, ?14, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?15) ON CONFLICT (key) DO UPDATE SET \
-                       at_ms = excluded.at_ms, status = excluded.status, ledgers = excluded.ledgers, bytes = excluded.bytes, \
-                       executor = excluded.executor, why = excluded.why, trace = max(trace, excluded.trace)";
-            db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;
-        }
-        RecordKind::Recovery => {
-            let why = body["errors"].as_array().into_iter().chain(body["warnings"].as_array()).flatten().next();
-            let row = params![
-                journal::key_of_recovery(body),
-                record.at_ms,
-                text(&body["run"]),
-                text(&body["host"]),
-                text(&body["log_dir"]),
-                text(&body["folder"]),
-                text(&body["state"]),
-                body["segments"].as_i64().unwrap_or(0),
-                body["cut_bytes"].as_i64().unwrap_or(0),
-                why.map_or("", text),
-            ];
-            db.execute("INSERT OR REPLACE INTO recoveries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)", row)
-                .map_err(index_failure)?;
-            return Ok(None);
-        }
+    let sql = "INSERT INTO records (at_ms, kind, ref, scan, subject, trace, file, at, length, body, target) \
+               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)";
+    execute(db, sql, params![at_ms, kind_name(*kind), id, scan, subject, trace_id, file, at, length, copy, target])?;
+
+    let (begun_ms, verdict, predicted) = match event {
+        AuditEvent::Intent(intent) => (None, intent.decision().verdict(), intent.decision().bytes()),
+        AuditEvent::Outcome(outcome) => (outcome.started_ms(), outcome.verdict(), outcome.predicted_bytes()),
+        AuditEvent::Recovery(recovery) => return insert_recovery(db, *at_ms, recovery).map(|_| None),
         _ => return Ok(None),
+    };
+    let key = format!("{id}/{scan}");
+    let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
+               VALUES (?1, coalesce(?2, ?3), ?3, ?4, ?5, ?6, ?7, 'under way', 0, NULL, ?8, ?9, '', '', ?10) ON CONFLICT (key) DO NOTHING";
+    execute(db, sql, params![key, begun_ms, at_ms, subject, id, scan, verdict, predicted, trace_id, target])?;
+    if let AuditEvent::Outcome(outcome) = event {
+        finish_action(db, &key, record, outcome)?;
     }
-    let mut query =
-        db.prepare_cached(&format!("SELECT {ACTION_COLUMNS} FROM acts WHERE key = ?1")).map_err(index_failure)?;
-    query.query_row([format!("{}/{scan}", record.id)], read_action).optional().map_err(index_failure)
+    let query = db.prepare_cached(&format!("SELECT {ACTION_COLUMNS} FROM acts WHERE key = ?1"));
+    query.and_then(|mut query| query.query_row([key], read_action).optional()).map_err(index_failure)
+}
+
+fn finish_action(db: &Connection, key: &str, record: &Record, outcome: OutcomeView<'_>) -> Result<usize, Failure> {
+    let reasons = outcome.reasons();
+    let why = reasons.first().filter(|reason| reason.rule != STORAGE).map_or("", |reason| &reason.says);
+    let (status, ledgers, bytes) = (outcome.status(), outcome.freed_count() as i64, outcome.freed_bytes());
+    let sql = "UPDATE acts SET at_ms = ?2, status = ?3, ledgers = ?4, bytes = ?5, executor = ?6, why = ?7, \
+               trace = max(trace, ?8) WHERE key = ?1";
+    execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, outcome.executor(), why, record.trace_id])
+}
+
+fn insert_recovery(db: &Connection, at_ms: i64, recovery: RecoveryView<'_>) -> Result<usize, Failure> {
+    let why = recovery.errors().into_iter().chain(recovery.warnings()).flatten().next();
+    let row = params![
+        journal::key_of_recovery(recovery.0),
+        at_ms,
+        recovery.run(),
+        recovery.host(),
+        recovery.log_dir(),
+        recovery.folder(),
+        recovery.state(),
+        recovery.segments().unwrap_or(0),
+        recovery.cut_bytes(),
+        why.unwrap_or_default()
+    ];
+    execute(db, "INSERT OR REPLACE INTO recoveries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)", row)
 }

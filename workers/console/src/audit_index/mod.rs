@@ -9,11 +9,12 @@ mod targets;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -32,36 +33,48 @@ pub(crate) use targets::TargetFilter;
 const MAX_LAG: usize = 16;
 
 /// The maximum number of actions in one update. A page would immediately drop any more.
-const MAX_UPDATE_ACTIONS: usize = crate::views::PAGE_SIZE;
+const MAX_UPDATE_ACTIONS: usize = crate::PAGE_SIZE;
 
-/// The current state of one action.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An action on one resource.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(rename = "ActView")]
 pub(crate) struct Action {
     /// The row ID, which changes on restart.
+    #[serde(skip)]
     pub(crate) id: i64,
-    /// When the intent was recorded.
+    #[serde(skip)]
+    pub(crate) target: String,
+    /// False if the size is unknown, which the released API cannot express.
+    #[serde(skip)]
+    pub(crate) has_size: bool,
+    /// When the action started, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: i64,
-    /// When the latest record was written.
+    /// When its latest audit record was written, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
+    /// The canonical name of the resource.
     pub(crate) subject: String,
+    /// The ID of the decision.
     pub(crate) decision: String,
     /// The ID of the scan or plan.
     pub(crate) scan: String,
+    /// The kind of action, such as `trim`.
     pub(crate) verdict: String,
-    /// [`IN_PROGRESS`], or the status of the outcome.
+    /// `under way`, `done`, `pending`, `skipped` or `failed`.
     pub(crate) status: String,
     /// The number of deleted ledgers.
     pub(crate) ledgers: u64,
-    /// Freed bytes.
+    /// Freed bytes, for one replica.
     pub(crate) bytes: i64,
     /// The bytes that the decision predicted.
-    pub(crate) predicted: i64,
-    /// Trace id; may be empty.
+    pub(crate) predicted_bytes: i64,
+    /// The trace ID; empty if tracing is off.
     pub(crate) trace_id: String,
+    /// The URL of the trace, if `telemetry.trace_link` is set.
+    pub(crate) trace_link: Option<String>,
+    /// The name of the executor.
     pub(crate) executor: String,
     /// The first reason of the outcome.
     pub(crate) why: String,
-    pub(crate) target: String,
 }
 
 /// A file of the audit log.
@@ -102,7 +115,7 @@ pub(crate) struct Recovery {
     /// Segments verified.
     pub(crate) segments: u64,
     /// Bytes truncated from the logs.
-    pub(crate) cut_bytes: u64,
+    pub(crate) cut_bytes: Option<u64>,
     /// The first error or warning.
     pub(crate) why: String,
     /// The number of partitions by state.
@@ -134,7 +147,7 @@ pub(crate) struct AuditUpdate {
 impl AuditUpdate {
     /// The server-sent events for the pages of `target`, rendered on first use.
     pub(crate) fn render_once(&self, target: &str, render: impl FnOnce() -> Bytes) -> Bytes {
-        let mut rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rendered = self.rendered.lock();
         rendered.entry(target.to_owned()).or_insert_with(render).clone()
     }
 }
@@ -213,15 +226,6 @@ impl AuditIndex {
         Ok(index)
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        // The index is only a cache, so it stays usable after a panic.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn states(&self) -> MutexGuard<'_, BTreeMap<PathBuf, AuditFile>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Notifies subscribers of changed actions.
     fn publish_actions(&self, db: &Connection, mut acts: Vec<Action>) -> Result<(), Failure> {
         if acts.is_empty() {
@@ -257,14 +261,11 @@ impl AuditIndex {
 
     /// The status of each file.
     pub(crate) fn files(&self) -> Vec<AuditFile> {
-        self.states().values().cloned().collect()
+        self.states.lock().values().cloned().collect()
     }
 
     /// The name and error of a file that failed verification, if any.
     pub(crate) fn damaged(&self) -> Option<(String, String)> {
-        self.states().values().find_map(|file| Some((file.name.clone(), file.damaged.clone()?)))
+        self.states.lock().values().find_map(|file| Some((file.name.clone(), file.damaged.clone()?)))
     }
 }
-
-/// The status of an action that has no outcome yet. Released API value.
-pub(crate) const IN_PROGRESS: &str = "under way";

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use rusqlite::{Connection, params};
 use trimtab_events::key_of;
+use trimtab_runtime::internal::audit::kind_name;
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
-use super::ingest::kind_name;
 use super::targets::{IS_SHOWN, TargetFilter};
 use super::{Action, AuditIndex, Recovery, ScanOutcomes, index_failure};
 
@@ -20,12 +20,12 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn outcomes(&self, scan: &str) -> Result<ScanOutcomes, Failure> {
-        read_outcomes(&self.inner().db, scan)
+        read_outcomes(&self.inner.lock().db, scan)
     }
 
     /// The cached latest actions, unless an action has changed since they were read.
     pub(crate) fn cached_newest(&self, filter: Option<&TargetFilter>) -> Option<Arc<[Action]>> {
-        let known = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.newest.lock();
         let known = known.get(&filter.cloned())?;
         (known.0 == self.changes.load(Ordering::Acquire)).then(|| known.1.clone())
     }
@@ -38,7 +38,7 @@ impl AuditIndex {
         // Load the counter first, so that a concurrent change invalidates the cache.
         let changes = self.changes.load(Ordering::Acquire);
         let acts: Arc<[Action]> = self.acts(filter, None, limit)?.into();
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).insert(filter.cloned(), (changes, acts.clone()));
+        self.newest.lock().insert(filter.cloned(), (changes, acts.clone()));
         Ok(acts)
     }
 
@@ -52,7 +52,7 @@ impl AuditIndex {
         before: Option<(i64, i64)>,
         limit: usize,
     ) -> Result<Vec<Action>, Failure> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let (at, id) = before.unwrap_or((i64::MAX, i64::MAX));
         // Two statements, so that each can use its own index.
         let shown = if filter.is_some() { "target = ?4" } else { "?4 IS NULL" };
@@ -115,26 +115,23 @@ impl AuditIndex {
         what: &str,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        type Row = (Option<String>, i64, i64, String, Option<String>);
+        type Row = (Option<String>, i64, i64, Option<String>);
         let target = filter.map(|filter| &filter.target);
         let protection = filter.map(|filter| key_of(&filter.cluster, what));
         let rows: Vec<Row> = {
-            let inner = self.inner();
+            let inner = self.inner.lock();
             let sql = format!(
-                "SELECT files.path, records.at, records.length, records.kind || ' ' || records.seq, records.body FROM ({sql}) AS found \
+                "SELECT files.path, records.at, records.length, records.body FROM ({sql}) AS found \
                  JOIN records ON records.id = found.id LEFT JOIN files ON files.id = records.file ORDER BY records.at_ms, records.id"
             );
             let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
-            let rows = query
-                .query_map(params![what, limit as i64, target, protection], |row| {
-                    Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?))
-                })
-                .map_err(index_failure)?;
+            let values = params![what, limit as i64, target, protection];
+            let rows = query.query_map(values, |row| row.try_into()).map_err(index_failure)?;
             rows.collect::<Result<_, _>>().map_err(index_failure)?
         };
         // Read the files without holding the index lock.
         let mut all = Vec::new();
-        for (path, at, length, _, body) in rows {
+        for (path, at, length, body) in rows {
             let record = match (&path, body) {
                 (_, Some(body)) => serde_json::from_str(&body).map_err(index_failure)?,
                 (Some(path), None) => {
@@ -159,7 +156,7 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn recoveries(&self, limit: usize) -> Result<Vec<Recovery>, Failure> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let mut query = inner
             .db
             .prepare_cached(
@@ -205,8 +202,9 @@ pub(super) fn read_outcomes(db: &Connection, scan: &str) -> Result<ScanOutcomes,
     Ok(came)
 }
 
-pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, \
-     target";
+pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, \
+    coalesce(bytes, 0), coalesce(predicted, 0), trace, executor, why, target, \
+    iif(status = 'under way', predicted, bytes) IS NOT NULL";
 
 pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
     Ok(Action {
@@ -220,11 +218,13 @@ pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
         status: row.get(7)?,
         ledgers: u64::try_from(row.get::<_, i64>(8)?).unwrap_or(0),
         bytes: row.get(9)?,
-        predicted: row.get(10)?,
+        predicted_bytes: row.get(10)?,
         trace_id: row.get(11)?,
         executor: row.get(12)?,
         why: row.get(13)?,
         target: row.get(14)?,
+        has_size: row.get(15)?,
+        trace_link: None,
     })
 }
 
@@ -238,7 +238,7 @@ fn read_recovery(row: &rusqlite::Row<'_>) -> rusqlite::Result<Recovery> {
         folder: row.get(4)?,
         state: row.get(5)?,
         segments: number(row.get(6)?),
-        cut_bytes: number(row.get(7)?),
+        cut_bytes: row.get::<_, Option<i64>>(7)?.map(number),
         why: row.get(8)?,
         partitions: BTreeMap::new(),
     })

@@ -28,7 +28,7 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn has_scan(&self, target: &str, scan: &str) -> Result<bool, Failure> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let query = inner.db.prepare_cached("SELECT 1 FROM scan_targets WHERE target = ?1 AND scan = ?2");
         query.and_then(|mut query| query.exists([target, scan])).map_err(index_failure)
     }
@@ -39,7 +39,7 @@ impl AuditIndex {
     /// When the index cannot be read.
     pub(crate) fn freed_bytes(&self, target: &str) -> Result<i64, Failure> {
         let sql = "SELECT coalesce(sum(bytes), 0) FROM scan_targets JOIN came USING (scan) WHERE target = ?1";
-        self.inner().db.query_row(sql, [target], |row| row.get(0)).map_err(index_failure)
+        self.inner.lock().db.query_row(sql, [target], |row| row.get(0)).map_err(index_failure)
     }
 
     /// Whether the outcome feed of `target` indexes recoveries. Every feed receives them, so the first to ask does.

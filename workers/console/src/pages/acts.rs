@@ -10,9 +10,11 @@ use super::{
     ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag,
     timeline_url,
 };
+use crate::PAGE_SIZE;
 use crate::access::User;
 use crate::api::ActsQuery;
-use crate::views::{ActionView, ApprovedView, PAGE_SIZE};
+use crate::audit_index::Action;
+use crate::views::ApprovedView;
 
 pub(crate) async fn acts(
     State(console): ConsoleState,
@@ -69,13 +71,13 @@ pub(crate) struct ActsPage {
 }
 
 /// The element ID of an action's row.
-pub(crate) fn row_id(act: &ActionView) -> String {
+pub(crate) fn row_id(act: &Action) -> String {
     let mark = Sha256::digest(format!("{}/{}", act.decision, act.scan));
     format!("act-{}", &hex::encode(mark)[..16])
 }
 
 /// A row of the actions table.
-pub(crate) fn act_row(base: &str, act: &ActionView) -> Markup {
+pub(crate) fn act_row(base: &str, act: &Action) -> Markup {
     html! {
         tr id=(row_id(act)) {
             td class="when" data-label="When" { (format_time(act.at_ms)) }
@@ -94,7 +96,7 @@ pub(crate) fn act_row(base: &str, act: &ActionView) -> Markup {
     }
 }
 
-pub(super) fn acts_table(base: &str, acts: &[ActionView], most: usize, live: bool) -> Markup {
+pub(super) fn acts_table(base: &str, acts: &[Action], most: usize, live: bool) -> Markup {
     html! {
         @if live { p class="quiet small" role="status" data-said { "Reload the page to see new actions." } }
         div class="scroll" {

@@ -1,7 +1,5 @@
 //! Stale subscribers in their grace period, and protections.
 
-use std::sync::PoisonError;
-
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
@@ -21,7 +19,7 @@ pub(crate) async fn marks(
     let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);
-    let warning = console.protection_warnings.lock().unwrap_or_else(PoisonError::into_inner).get(&user.name).cloned();
+    let warning = console.protection_warnings.lock().get(&user.name).cloned();
     let body = html! {
         @if let Some(warning) = warning.flatten().filter(|_| query.done.as_deref() == Some("protected")) {
             p class="note warn" role="alert" { (warning) "." }
@@ -81,7 +79,9 @@ fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup
                     (format_time(at)) br; @if at > now { "in " (ago(at - now)) } @else { "ended" }
                 } @else { "not in this audit log" }
             }
-            td class="n" data-label="Frees" { (resource_size(&mark.subject, mark.bytes)) }
+            td class="n" data-label="Frees" {
+                @if mark.has_size { (resource_size(&mark.subject, mark.bytes)) } @else { "unknown size" }
+            }
             td data-label="Protection" {
                 @if let Some(by) = &mark.protected_by { "protected by " (by) }
                 @else { (protect_form(console, user, &mark.subject)) }

@@ -20,14 +20,11 @@ mod timeline;
 
 use std::sync::Arc;
 
-use axum::Extension;
-use axum::extract::{Path, State};
-use axum::http::header;
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 use trimtab_policy::internal::load::advice::Advice;
 
 use super::access::{Grade, User};
@@ -56,36 +53,6 @@ pub(super) use timeline::timeline;
 
 type PageResult = Result<Markup, HttpError>;
 type ConsoleState = State<Arc<Console>>;
-
-const CSS: &str = include_str!("assets/console.css");
-const JS: &str = include_str!("assets/console.js");
-
-/// The URLs of the style sheet and the script. They contain a content hash, so browsers can cache them forever.
-pub(super) struct Assets {
-    css: String,
-    js: String,
-}
-
-impl Assets {
-    pub(crate) fn new() -> Assets {
-        let name = |text: &str, end: &str| format!("/static/{}.{end}", &hex::encode(Sha256::digest(text))[..16]);
-        Assets { css: name(CSS, "css"), js: name(JS, "js") }
-    }
-}
-
-pub(super) async fn asset(
-    Extension(site): Extension<Arc<Site>>,
-    Path(name): Path<String>,
-) -> Result<Response, HttpError> {
-    let path = format!("/static/{name}");
-    let (kind, text) = match path {
-        path if path == site.assets.css => ("text/css; charset=utf-8", CSS),
-        path if path == site.assets.js => ("text/javascript; charset=utf-8", JS),
-        _ => return Err(HttpError::not_found("no such file")),
-    };
-    let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
-    Ok((headers, text).into_response())
-}
 
 impl Console {
     /// The audit log's status and a button to verify it.

@@ -13,8 +13,9 @@ use super::{
 };
 use crate::access::User;
 use crate::api::ListQuery;
+use crate::plan_index::Totals;
 use crate::treemap::{Area, squarified};
-use crate::views::{OVERVIEW_ACTIONS, PlanView, Status, SumView};
+use crate::views::{OVERVIEW_ACTIONS, PlanView, Status};
 
 pub(crate) async fn overview(
     State(console): ConsoleState,
@@ -82,15 +83,15 @@ pub(crate) async fn overview(
 }
 
 fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Terms) -> Markup {
-    let held: Vec<SumView> = {
-        let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
+    let held: Vec<Totals> = {
+        let mut held: Vec<Totals> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
         held.truncate(8);
         held
     };
-    let largest: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
+    let largest: Vec<Totals> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
     let marked = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
-    let acting: Vec<SumView> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
+    let acting: Vec<Totals> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
     html! {
         section class="card" {
             div class="row spread" {
@@ -141,7 +142,7 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
             }
             section class="card" {
                 h2 { "By verdict" }
-                @let verdicts: Vec<SumView> =
+                @let verdicts: Vec<Totals> =
                     plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
                 (bars(base, &verdicts, "verdict", Measure::Freed, terms))
             }
@@ -176,8 +177,8 @@ enum Measure {
 }
 
 /// A bar chart. Each bar links to the plan's list, with its name as the value of `filter`.
-fn bars(base: &str, sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Markup {
-    let of = |sum: &SumView| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
+fn bars(base: &str, sums: &[Totals], filter: &str, measure: Measure, terms: Terms) -> Markup {
+    let of = |sum: &Totals| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
     let most = sums.iter().map(of).max().unwrap_or(0).max(1);
     html! {
         ul class="bars" {
@@ -213,10 +214,10 @@ fn shortened(name: &str, room: usize) -> String {
 }
 
 /// A treemap of reclaimable bytes by namespace.
-fn treemap(base: &str, sums: &[SumView], terms: Terms) -> Markup {
+fn treemap(base: &str, sums: &[Totals], terms: Terms) -> Markup {
     const WIDTH: f64 = 1200.0;
     const HEIGHT: f64 = 380.0;
-    let shown: Vec<&SumView> = sums.iter().filter(|sum| sum.bytes > 0).collect();
+    let shown: Vec<&Totals> = sums.iter().filter(|sum| sum.bytes > 0).collect();
     if shown.is_empty() {
         return html! {};
     }
@@ -257,7 +258,7 @@ mod tests {
     use super::*;
 
     fn render_summary(system: System, ledgers: u64, bytes: i64) -> String {
-        let sum = |name: &str| SumView { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
+        let sum = |name: &str| Totals { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
         let plan = PlanView {
             id: uuid::Uuid::nil(),
             target: "t".to_owned(),
@@ -276,7 +277,7 @@ mod tests {
             unknown: 0,
             total: sum(""),
             namespaces: vec![sum("group")],
-            verdicts: vec![sum("trim"), SumView { items: 1, ..sum(Verdict::Mark.name()) }],
+            verdicts: vec![sum("trim"), Totals { items: 1, ..sum(Verdict::Mark.name()) }],
             reasons: vec![sum("retention")],
         };
         plan_summary("", &plan, &[], Terms::of(system)).into_string()

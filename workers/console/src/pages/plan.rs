@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{ConsoleState, PageResult, Terms, count, percent_encode, planning_note, tag};
 use crate::access::{Grade, User};
 use crate::api::ListQuery;
-use crate::views::ItemView;
+use crate::plan_index::Item;
 
 /// The URL of the list with the same filter at another position.
 pub(super) fn list_url(base: &str, query: &ListQuery, place: Option<(&str, &str)>) -> String {
@@ -155,7 +155,7 @@ pub(super) fn side_effects(says: Option<&str>) -> Markup {
     html! { @if let Some(says) = says { div { span class="tag warn" { "side effects" } " " (says) } } }
 }
 
-fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Markup {
+fn item_row(base: &str, item: &Item, selectable: bool, terms: Terms) -> Markup {
     html! {
         tr {
             @if selectable {

@@ -1,8 +1,9 @@
 //! Creates the index of a plan.
 
 use std::path::Path;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use rusqlite::{Connection, params};
 use trimtab_events::internal::FromJson;
 use trimtab_events::internal::load::LOAD_EFFECTS;

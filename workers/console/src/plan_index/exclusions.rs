@@ -1,7 +1,6 @@
 //! Leaves out the excluded items, and every action that would affect one of them.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use rusqlite::{Connection, params};
 use trimtab_events::internal::FromJson;
@@ -30,7 +29,7 @@ impl PlanIndex {
             }
             let selected = (!exclusions.is_empty()).then(|| storage::sum_selected(&all)).transpose()?;
             all.commit().map_err(index_failure)?;
-            *self.selected_storage.lock().unwrap_or_else(PoisonError::into_inner) = selected;
+            *self.selected_storage.lock() = selected;
             Ok(())
         })
     }

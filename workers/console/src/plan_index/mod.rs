@@ -16,10 +16,13 @@ mod tests;
 mod totals;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use maud::Markup;
+use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
+use schemars::JsonSchema;
+use serde::Serialize;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals, Verdict};
 use trimtab_policy::internal::load::advice::UnsecuredHolds;
@@ -37,37 +40,41 @@ const COLUMNS: &str = "items.id, subject, namespace, kind, verdict, acts, reason
 /// The maximum number of idle connections.
 const MAX_IDLE_CONNECTIONS: usize = 8;
 
-/// An item of a plan, without its evidence.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A summary of one plan item.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "ItemView")]
 pub(crate) struct Item {
-    /// The item's number in the plan, starting at 1.
+    /// The item's number in the plan.
     pub(crate) id: i64,
-    /// Canonical name.
+    /// The canonical name of the resource.
     pub(crate) subject: String,
-    /// Tenant and namespace, a region, or a stream.
+    /// The item's group: a Pulsar tenant and namespace, a Hedwig region, or a JetStream account and stream.
     pub(crate) namespace: String,
-    /// `topic`, `subscriber`, `ledger` or `log`.
+    /// `topic`, `log`, `subscriber` or `ledger`.
     pub(crate) kind: String,
+    /// The verdict, such as `trim` or `blocked`.
     pub(crate) verdict: String,
-    /// Whether applying the plan executes this item.
+    /// Whether approving the plan executes this item.
     pub(crate) acts: bool,
     /// The rule of the first reason.
     pub(crate) reason: String,
     /// The message of the first reason.
     pub(crate) says: String,
-    /// The number of ledgers to delete.
+    /// The number of ledgers that would be deleted.
     pub(crate) ledgers: u64,
-    /// Bytes to free, for one replica.
+    /// Bytes that would be freed, for one replica. 0 for Hedwig, whose sizes are unknown.
     pub(crate) bytes: i64,
-    /// Bytes that a cursor holds.
-    pub(crate) held: i64,
-    /// The name of that cursor, or empty.
+    /// Bytes that a cursor or consumer retains.
+    pub(crate) held_bytes: i64,
+    /// The name of that cursor or consumer; empty if there is none.
     pub(crate) holder: String,
     /// Whether a user excluded the item from the plan.
     pub(crate) left_out: bool,
     /// The excluded resource that this action would affect, if that is why it is left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) left_out_with: Option<String>,
     /// What a broker may remove by itself while the action has the topic loaded.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) load_effects: Option<String>,
 }
 
@@ -120,8 +127,7 @@ impl PlanIndex {
     }
 
     fn with_connection<T>(&self, work: impl FnOnce(&Connection) -> Result<T, Failure>) -> Result<T, Failure> {
-        let pool = || self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = pool().pop();
+        let kept = self.pool.lock().pop();
         let db = match kept {
             Some(db) => db,
             None => {
@@ -134,7 +140,7 @@ impl PlanIndex {
             }
         };
         let result = work(&db);
-        let mut pool = pool();
+        let mut pool = self.pool.lock();
         if pool.len() < MAX_IDLE_CONNECTIONS {
             pool.push(db);
         }
@@ -185,7 +191,7 @@ fn read_item(row: &rusqlite::Row<'_>) -> rusqlite::Result<Item> {
         says: row.get(7)?,
         ledgers: u64::try_from(row.get::<_, i64>(8)?).unwrap_or(0),
         bytes: row.get(9)?,
-        held: row.get(10)?,
+        held_bytes: row.get(10)?,
         holder: row.get(11)?,
         left_out: row.get(12)?,
         left_out_with: row.get(13)?,

@@ -1,7 +1,5 @@
 //! What the selected items free logically, on the bookies and in tiered storage.
 
-use std::sync::PoisonError;
-
 use rusqlite::{Connection, params};
 use trimtab_events::{PlanItem, STORAGE, STORAGE_AFTER_TRIM, StorageTotals};
 use trimtab_runtime::worker::Failure;
@@ -40,7 +38,7 @@ pub(super) fn sum_selected(db: &Connection) -> Result<StorageTotals, Failure> {
 impl PlanIndex {
     /// What the items that are not excluded would free. `None` for a target without bookies.
     pub(crate) fn selected_storage(&self) -> Option<StorageTotals> {
-        let changed = *self.selected_storage.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = *self.selected_storage.lock();
         self.notes.storage.map(|all| changed.unwrap_or(all))
     }
 }

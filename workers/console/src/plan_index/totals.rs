@@ -1,6 +1,8 @@
 //! Totals by namespace, verdict and rule.
 
 use rusqlite::Connection;
+use schemars::JsonSchema;
+use serde::Serialize;
 use trimtab_runtime::worker::Failure;
 
 use super::paging::Filter;
@@ -25,18 +27,20 @@ pub(crate) struct Summary {
     pub(crate) reasons: Vec<Totals>,
 }
 
-/// The totals of a group of items.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The totals of a group of plan items.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "SumView")]
 pub(crate) struct Totals {
-    /// The group's name; empty for the whole plan.
+    /// The namespace, verdict or rule that defines the group.
     pub(crate) name: String,
+    /// The number of items.
     pub(crate) items: u64,
-    /// The number of ledgers to delete.
+    /// The number of ledgers that would be deleted.
     pub(crate) ledgers: u64,
-    /// Bytes to free.
+    /// Bytes that would be freed, for one replica. 0 for Hedwig, whose sizes are unknown.
     pub(crate) bytes: i64,
-    /// Bytes that cursors hold.
-    pub(crate) held: i64,
+    /// Bytes that cursors or consumers retain.
+    pub(crate) held_bytes: i64,
 }
 
 impl Totals {
@@ -44,7 +48,7 @@ impl Totals {
         self.items += other.items;
         self.ledgers += other.ledgers;
         self.bytes = self.bytes.saturating_add(other.bytes);
-        self.held = self.held.saturating_add(other.held);
+        self.held_bytes = self.held_bytes.saturating_add(other.held_bytes);
     }
 }
 
@@ -85,7 +89,7 @@ pub(super) fn sums(db: &Connection, sql: &str, values: &[&dyn rusqlite::ToSql]) 
             text => text.as_str()?.to_owned(),
         };
         let (items, ledgers) = (count(row.get(1)?), count(row.get(2)?));
-        Ok(Totals { name, items, ledgers, bytes: row.get(3)?, held: row.get(4)? })
+        Ok(Totals { name, items, ledgers, bytes: row.get(3)?, held_bytes: row.get(4)? })
     })?;
     let all = rows.collect();
     count_work(&query);
@@ -103,7 +107,7 @@ pub(super) fn summary(db: &Connection, categories: &[Category]) -> rusqlite::Res
                 None => all.push(Totals { name: name.clone(), ..category.sum.clone() }),
             }
         }
-        all.sort_by(|a, b| (b.bytes, b.held, &a.name).cmp(&(a.bytes, a.held, &b.name)));
+        all.sort_by(|a, b| (b.bytes, b.held_bytes, &a.name).cmp(&(a.bytes, a.held_bytes, &b.name)));
         all
     };
     let mut total = Totals::default();

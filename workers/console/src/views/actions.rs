@@ -6,90 +6,22 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_runtime::worker::Failure;
 
-use super::PAGE_SIZE;
-use crate::Console;
 use crate::audit_index::Action;
-
-/// An action on one resource.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[schemars(rename = "ActView")]
-pub(crate) struct ActionView {
-    /// When the action started, in milliseconds since the Unix epoch.
-    pub(crate) begun_ms: i64,
-    /// When its latest audit record was written, in milliseconds since the Unix epoch.
-    pub(crate) at_ms: i64,
-    /// The canonical name of the resource.
-    pub(crate) subject: String,
-    /// The ID of the decision.
-    pub(crate) decision: String,
-    /// The ID of the scan or plan.
-    pub(crate) scan: String,
-    /// The kind of action, such as `trim`.
-    pub(crate) verdict: String,
-    /// `under way`, `done`, `pending`, `skipped` or `failed`.
-    pub(crate) status: String,
-    /// The number of deleted ledgers.
-    pub(crate) ledgers: u64,
-    /// Freed bytes, for one replica.
-    pub(crate) bytes: i64,
-    /// The bytes that the decision predicted.
-    pub(crate) predicted_bytes: i64,
-    /// The trace ID; empty if tracing is off.
-    pub(crate) trace_id: String,
-    /// The URL of the trace, if `telemetry.trace_link` is set.
-    pub(crate) trace_link: Option<String>,
-    /// The name of the executor.
-    pub(crate) executor: String,
-    /// The first reason of the outcome.
-    pub(crate) why: String,
-}
+use crate::{Console, PAGE_SIZE};
 
 /// A page of actions, newest first.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[schemars(rename = "ActsView")]
 pub(crate) struct ActionsView {
     /// The actions.
-    pub(crate) acts: Vec<ActionView>,
+    pub(crate) acts: Vec<Action>,
     /// The `before` parameter for the next page.
     pub(crate) next: Option<String>,
 }
 
 impl Console {
-    pub(crate) fn act_view(&self, act: Action) -> ActionView {
-        let trace_link = self.trace_link(&act.trace_id);
-        let Action {
-            begun_ms,
-            at_ms,
-            subject,
-            decision,
-            scan,
-            verdict,
-            status,
-            ledgers,
-            bytes,
-            predicted,
-            trace_id,
-            executor,
-            why,
-            ..
-        } = act;
-        let predicted_bytes = predicted;
-        ActionView {
-            begun_ms,
-            at_ms,
-            subject,
-            decision,
-            scan,
-            verdict,
-            status,
-            ledgers,
-            bytes,
-            predicted_bytes,
-            trace_id,
-            trace_link,
-            executor,
-            why,
-        }
+    pub(crate) fn act_view(&self, act: Action) -> Action {
+        Action { trace_link: self.trace_link(&act.trace_id), ..act }
     }
 
     /// The latest actions: one page plus one, which shows whether there is a next page.

@@ -1,12 +1,14 @@
 //! The data that the pages and the API show. The doc comments of the serialised types are the OpenAPI descriptions.
 
 mod actions;
+pub(crate) mod approvals;
 mod dead_letters;
 mod disks;
 mod overview;
 mod plan;
 mod protections;
 mod recovery;
+mod recovery_progress;
 mod scans;
 mod targets;
 mod timeline;
@@ -15,19 +17,17 @@ use trimtab_runtime::worker::Failure;
 
 use crate::Console;
 
-pub(crate) use actions::{ActionView, ActionsView};
+pub(crate) use actions::ActionsView;
 pub(crate) use dead_letters::DeadLetterView;
 pub(crate) use disks::{BookieDiskView, ClusterDisksView, DamageView, DisksView, ReclaimedPoint, ReclaimedView};
 pub(crate) use overview::{Attention, OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
-pub(crate) use plan::{CandidateView, CandidatesView, ItemView, PlanView, SumView};
+pub(crate) use plan::{CandidateView, CandidatesView, PlanView};
 pub(crate) use protections::{MarkView, MarksView, ProtectionView};
 pub(crate) use recovery::{ProgressView, RecoveryView};
+pub(crate) use recovery_progress::ProgressCache;
 pub(crate) use scans::{ApprovedView, LimitsView, MAX_SCANS, ScanView};
 pub(crate) use targets::{TargetState, TargetView, TargetsView};
-pub(crate) use timeline::{Fact, Step, TimelineView};
-
-/// The number of items per page.
-pub(crate) const PAGE_SIZE: usize = 100;
+pub(crate) use timeline::{Step, TimelineView};
 
 impl Console {
     /// Runs blocking work with limited concurrency, so that pages cannot starve the executor of disk and CPU.

@@ -4,10 +4,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_runtime::worker::Failure;
 
-use super::actions::ActionView;
 use super::plan::PlanView;
 use super::scans::ScanView;
 use crate::Console;
+use crate::audit_index::Action;
 use crate::audit_index::AuditFile;
 use crate::outcome_feed::FeedStatus;
 
@@ -35,7 +35,7 @@ pub(crate) struct Overview {
     /// Conditions that need an operator's attention.
     pub(crate) attention: Attention,
     /// The latest actions.
-    pub(crate) acts: Vec<ActionView>,
+    pub(crate) acts: Vec<Action>,
 }
 
 /// What an overview shows besides the plan.
@@ -45,7 +45,7 @@ pub(crate) struct Status {
     pub(crate) hearing: Option<FeedStatus>,
     pub(crate) scan: Option<ScanView>,
     pub(crate) attention: Attention,
-    pub(crate) acts: Vec<ActionView>,
+    pub(crate) acts: Vec<Action>,
 }
 
 /// The cached part of the overview, from the store and the bus.

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use trimtab_runtime::internal::audit::NoticeView;
 use trimtab_runtime::journal::RecordKind;
 use trimtab_runtime::worker::Failure;
 
@@ -29,6 +30,9 @@ pub(crate) struct MarkView {
     pub(crate) says: String,
     /// Bytes that would be freed.
     pub(crate) bytes: i64,
+    /// False if `bytes` is unknown, which the released API cannot express.
+    #[serde(skip)]
+    pub(crate) has_size: bool,
     /// The user who protected the subscriber, if it is protected.
     pub(crate) protected_by: Option<String>,
 }
@@ -56,12 +60,13 @@ impl Console {
         let mut marks = Vec::new();
         for mark in self.parts.activity.marks().await? {
             let notice = notices.iter().rev().find(|(record, _)| record.subject == mark.subject);
-            let of = |name: &str| notice.map_or(&serde_json::Value::Null, |(record, _)| &record.body[name]);
+            let notice = NoticeView(notice.map_or(&serde_json::Value::Null, |(record, _)| &record.body));
             let protection = lookup.find(&mark.subject, now);
             marks.push(MarkView {
-                not_before_ms: of("not_before_ms").as_i64(),
-                says: of("says").as_str().unwrap_or_default().to_owned(),
-                bytes: of("bytes").as_i64().unwrap_or(0),
+                not_before_ms: notice.not_before_ms(),
+                says: notice.says().to_owned(),
+                bytes: notice.bytes().unwrap_or(0),
+                has_size: notice.bytes().is_some(),
                 protected_by: protection.map(|protection| protection.by.clone()),
                 marked_ms: mark.marked_ms,
                 subject: mark.subject,

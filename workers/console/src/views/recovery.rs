@@ -52,7 +52,6 @@ pub(crate) struct ProgressView {
 impl From<Recovery> for RecoveryView {
     fn from(recovery: Recovery) -> RecoveryView {
         let Recovery { at_ms, run, host, log_dir, state, segments, cut_bytes, why, partitions, .. } = recovery;
-        let cut_bytes = Some(cut_bytes);
         RecoveryView { host, log_dir, run, state, at_ms, segments, cut_bytes, partitions, why, progress: None }
     }
 }

@@ -110,12 +110,9 @@ async fn view_of(member: &Member) -> TargetView {
         freed_bytes: None,
         attention: None,
     };
-    let read = match member.console() {
-        Ok(console) => console.complete_view(&mut view).await.map_err(|e| e.to_string()),
-        Err(cause) => Err(cause),
-    };
-    if let Err(cause) = read {
-        view.cause = Some(cause);
+    let joined = member.joined.lock().clone();
+    if let Err(e) = async { joined?.console.complete_view(&mut view).await }.await {
+        view.cause = Some(e.to_string());
     }
     view
 }

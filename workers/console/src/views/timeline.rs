@@ -1,19 +1,22 @@
 //! The timeline of a resource, decision, scan or trace.
 
+mod steps;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_events::Reason;
+use trimtab_runtime::internal::audit::AuditEvent;
 use trimtab_runtime::journal::{Record, RecordKind};
 use trimtab_runtime::worker::Failure;
 
-use super::plan::ItemView;
 use crate::Console;
+use crate::plan_index::Item;
 
 /// The maximum number of records in a timeline.
 const MAX_TIMELINE_RECORDS: usize = 200;
 
 /// One step of a timeline.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
 pub(crate) struct Step {
     /// The time of the step, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
@@ -52,7 +55,7 @@ pub(crate) struct TimelineView {
     /// Related traces, newest last.
     pub(crate) traces: Vec<TraceView>,
     /// The resource's item in the latest plan.
-    pub(crate) item: Option<ItemView>,
+    pub(crate) item: Option<Item>,
 }
 
 /// A trace.
@@ -77,7 +80,7 @@ impl Console {
                 }
                 // Approvals, confirmations and stops are recorded under the ID of the scan or plan.
                 let mut scans: Vec<String> =
-                    found.iter().filter_map(|(record, _)| crate::timeline::scan_of(record)).collect();
+                    found.iter().filter_map(|(record, _)| AuditEvent::of(record).scan().map(str::to_owned)).collect();
                 scans.sort();
                 scans.dedup();
                 for scan in scans.iter().filter(|scan| **scan != what) {
@@ -87,7 +90,7 @@ impl Console {
                 }
                 let item = match &index {
                     Some(index) => match index.find_item(&what)? {
-                        Some(id) => index.item(id)?.map(|(item, _)| ItemView::from(item)),
+                        Some(id) => index.item(id)?.map(|(item, _)| item),
                         None => None,
                     },
                     None => None,
@@ -101,7 +104,7 @@ impl Console {
                 traces.push(TraceView { id: trace_id.clone(), link: self.trace_link(trace_id) });
             }
         }
-        let steps = crate::timeline::build(self.terms, &found);
+        let steps = steps::build(self.terms, &found);
         Ok(TimelineView { about: about.to_owned(), steps, cut, traces, item })
     }
 }

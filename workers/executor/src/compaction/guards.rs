@@ -158,7 +158,7 @@ fn check_headroom(seen: &Observation) -> Vec<Reason> {
     let systems = match (&seen.local, &total) {
         (Some(local), _) => match FileSystem::of_directories(&local.directories) {
             Ok(systems) => systems,
-            Err(path) => return unknown(format!("the file system of {path} does not report it")),
+            Err(directory) => return unknown(format!("the file system of {} does not report it", directory.path)),
         },
         (None, Some(_)) if count == 1 => Vec::new(),
         (None, Some(_)) => {

@@ -20,11 +20,11 @@ pub(super) struct FileSystem {
 }
 
 impl FileSystem {
-    /// The file systems of the directories. Fails with the path of a directory whose space is unknown.
-    pub(super) fn of_directories(directories: &[LedgerDirectory]) -> Result<Vec<FileSystem>, String> {
+    /// The file systems of the directories. Fails with a directory whose space is unknown.
+    pub(super) fn of_directories(directories: &[LedgerDirectory]) -> Result<Vec<FileSystem>, &LedgerDirectory> {
         let mut by_device: BTreeMap<u64, FileSystem> = BTreeMap::new();
         for directory in directories {
-            let (free, capacity) = space_of(directory).ok_or_else(|| directory.path.clone())?;
+            let (free, capacity) = space_of(directory).ok_or(directory)?;
             let name = format!("the file system of {}", directory.path);
             let system =
                 by_device.entry(directory.device).or_insert(FileSystem { name, directories: 0, free, capacity });

@@ -34,10 +34,10 @@ pub(super) struct Observation {
     pub(super) listed: Vec<String>,
     pub(super) local: Option<LocalState>,
     /// Whether each other running bookie is in a forced pass.
-    pub(super) others: BTreeMap<String, Result<bool, String>>,
-    pub(super) under_replicated: Result<bool, String>,
-    pub(super) undo_deadline_ms: Result<Option<i64>, String>,
-    pub(super) damaged: Result<Vec<String>, String>,
+    pub(super) others: BTreeMap<String, Result<bool, Failure>>,
+    pub(super) under_replicated: Result<bool, Failure>,
+    pub(super) undo_deadline_ms: Result<Option<i64>, Failure>,
+    pub(super) damaged: Result<Vec<String>, Failure>,
     /// The faults since which the bookie is not known to have restarted.
     pub(super) faults: Vec<Fault>,
     /// When the reads of the bookie's state and free space began.
@@ -118,11 +118,11 @@ impl Run<'_> {
             *measured = Some(self.measure(files, bookie, &values).await?);
         }
         let others = self.query_others(&all, id).await;
-        let undo_deadline_ms = self.read_undo_deadline().await.map_err(|e| e.to_string());
-        let published = self.read_published(id).await.map_err(|e| e.to_string());
+        let undo_deadline_ms = self.read_undo_deadline().await;
+        let published = self.read_published(id).await;
         let last_full_ms = published.as_ref().ok().and_then(|(_, last_full_ms)| *last_full_ms);
         let published = published.map(|(report, _)| report);
-        let under_replicated = bookies.has_under_replicated_ledgers().await.map_err(|e| e.to_string());
+        let under_replicated = bookies.has_under_replicated_ledgers().await.map_err(Failure::from);
         let earlier_logs = files.map(LedgerFiles::entry_logs).transpose().map_err(unknown)?;
         let listed = http.entry_log_names().await.map_err(unknown)?;
         let logs = files.map(LedgerFiles::entry_logs).transpose().map_err(unknown)?;
@@ -186,11 +186,11 @@ impl Run<'_> {
         Ok(report)
     }
 
-    async fn query_others(&self, all: &[Bookie], id: &str) -> BTreeMap<String, Result<bool, String>> {
+    async fn query_others(&self, all: &[Bookie], id: &str) -> BTreeMap<String, Result<bool, Failure>> {
         let others = all.iter().filter(|other| other.id != id && other.registration != Registration::Stopped);
         let answers = others.map(|other| async move {
             let answer = async { self.parts.bookies.http(other)?.is_in_forced_pass().await };
-            (other.id.clone(), answer.await.map_err(|e| e.to_string()))
+            (other.id.clone(), answer.await.map_err(Failure::from))
         });
         stream::iter(answers).buffer_unordered(CONCURRENT_QUERIES).collect().await
     }
@@ -218,13 +218,13 @@ impl Run<'_> {
         &self,
         id: &str,
         listed: &[String],
-        published: &Result<Option<DiskReport>, String>,
-    ) -> Result<Vec<String>, String> {
-        let mut paths = self.memory.damaged(id).await.map_err(|e| e.to_string())?;
+        published: &Result<Option<DiskReport>, Failure>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut paths = self.memory.damaged(id).await?;
         if self.files_of(id).is_none() {
             paths.retain(|path| listed.contains(&file_name(Path::new(path))));
         }
-        let published = published.as_ref().map_err(String::clone)?;
+        let published = published.as_ref().map_err(Failure::clone)?;
         paths.extend(published.iter().flat_map(|report| &report.damaged).map(|log| log.path.clone()));
         paths.sort();
         paths.dedup();

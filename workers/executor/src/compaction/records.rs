@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::Span;
+use trimtab_runtime::internal::audit::compaction_of;
 use trimtab_runtime::journal::{self, Entry, Record, RecordKind};
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::Failure;
@@ -23,7 +24,7 @@ const TARGET: &str = "bookies";
 
 /// Whether `disk compact` wrote the record.
 pub fn is_compaction_record(record: &Record) -> bool {
-    record.body["compaction"].is_object()
+    compaction_of(record).is_some()
 }
 
 /// A request, with all that is needed to verify it later.
@@ -135,14 +136,13 @@ impl History {
     }
 
     fn add(&mut self, record: &Record) -> serde_json::Result<()> {
-        let data = &record.body["compaction"];
+        let Some(data) = compaction_of(record) else { return Ok(()) };
         match record.kind {
-            _ if !is_compaction_record(record) => {}
-            RecordKind::Intent => self.unfinished.push(Call::deserialize(data)?),
-            RecordKind::Outcome if StepStatus::deserialize(&data["status"])? != StepStatus::Pending => {
+            RecordKind::Intent => self.unfinished.push(Call::deserialize(data.0)?),
+            RecordKind::Outcome if StepStatus::deserialize(json!(data.status()))? != StepStatus::Pending => {
                 self.unfinished.retain(|call| call.id.to_string() != record.id);
             }
-            RecordKind::Note => self.faults.push(Fault::deserialize(data)?),
+            RecordKind::Note => self.faults.push(Fault::deserialize(data.0)?),
             _ => {}
         }
         Ok(())

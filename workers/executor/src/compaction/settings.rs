@@ -19,18 +19,28 @@ pub(super) struct Settings {
     pub(super) has_time_limit: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SettingError {
+    #[error("{0} is {1:?}, which is not a valid number")]
+    Number(&'static str, String),
+    #[error("{0} is {1}, which is not between 0 and 1")]
+    Share(&'static str, f64),
+    #[error("logSizeLimit is 0")]
+    ZeroLogSize,
+}
+
 impl Settings {
-    pub(super) fn parse(values: &BTreeMap<String, String>) -> Result<Settings, String> {
-        let share = |key: &str, default: f64| match number(values, key, default)? {
+    pub(super) fn parse(values: &BTreeMap<String, String>) -> Result<Settings, SettingError> {
+        let share = |key: &'static str, default: f64| match number(values, key, default)? {
             share if share > 0.0 && share <= 1.0 => Ok(share),
-            share => Err(format!("{key} is {share}, which is not between 0 and 1")),
+            share => Err(SettingError::Share(key, share)),
         };
-        let is_positive = |key: &str| number(values, key, -1_i64).map(|value| value > 0);
+        let is_positive = |key: &'static str| number(values, key, -1_i64).map(|value| value > 0);
         // BookKeeper has several spellings for true, so any other text counts as true.
         let is_off = |value: &String| value.trim().eq_ignore_ascii_case("false");
         let log_size_limit = number(values, "logSizeLimit", 1 << 30)?;
         if log_size_limit == 0 {
-            return Err("logSizeLimit is 0".to_owned());
+            return Err(SettingError::ZeroLogSize);
         }
         Ok(Settings {
             log_size_limit,
@@ -44,8 +54,6 @@ impl Settings {
     }
 }
 
-fn number<T: FromStr>(values: &BTreeMap<String, String>, key: &str, default: T) -> Result<T, String> {
-    values.get(key).map_or(Ok(default), |text| {
-        text.trim().parse().map_err(|_| format!("{key} is {text:?}, which is not a valid number"))
-    })
+fn number<T: FromStr>(values: &BTreeMap<String, String>, key: &'static str, default: T) -> Result<T, SettingError> {
+    values.get(key).map_or(Ok(default), |text| text.trim().parse().map_err(|_| SettingError::Number(key, text.clone())))
 }

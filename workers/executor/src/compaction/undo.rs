@@ -6,12 +6,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trimtab_events::Verdict;
-use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
+use trimtab_events::{Status, Verdict};
+use trimtab_runtime::internal::audit::{AuditEvent, IntentView, compaction_of};
+use trimtab_runtime::journal::{self, Record, Tail};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use super::records::{AUDIT_LOG, is_compaction_record};
+use super::records::AUDIT_LOG;
+use super::report::{Step, StepStatus};
 
 /// Follows the audit logs for orphan deletions. The store has only those of processes that share it.
 #[derive(Default)]
@@ -53,22 +55,21 @@ fn list_audit_logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 pub(crate) fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {
-    let body = &record.body;
-    let decision = match record.kind {
-        RecordKind::Intent if is_of_cluster(record, cluster) => &body["decision"],
+    let (verdict, within_s) = match AuditEvent::of(record) {
+        AuditEvent::Intent(intent) if is_of_cluster(intent, cluster) => {
+            (intent.decision().verdict(), intent.decision().orphan().collected_within_s())
+        }
         // The audit worker's log has only outcomes.
-        RecordKind::Outcome if body["status"] != "skipped" => body,
+        AuditEvent::Outcome(outcome) if outcome.status() != Status::Skipped.name() => (outcome.verdict(), None),
         _ => return None,
     };
-    let default_s = i64::try_from(gc_wait.as_secs()).unwrap_or(i64::MAX);
-    let within_s = decision["orphan"]["collected_within_s"].as_i64().unwrap_or(default_s);
-    (decision["verdict"] == Verdict::DeleteOrphan.name())
-        .then(|| record.at_ms.saturating_add(within_s.saturating_mul(1000)))
+    let within_s = within_s.unwrap_or(i64::try_from(gc_wait.as_secs()).unwrap_or(i64::MAX));
+    (verdict == Verdict::DeleteOrphan.name()).then(|| record.at_ms.saturating_add(within_s.saturating_mul(1000)))
 }
 
 /// False only if the intent is known to be for another cluster.
-fn is_of_cluster(intent: &Record, cluster: Option<&str>) -> bool {
-    intent.body["cluster"].as_str().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
+fn is_of_cluster(intent: IntentView<'_>, cluster: Option<&str>) -> bool {
+    intent.cluster().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
 }
 
 /// According to the audit logs in `directory`, a requested pass may have dropped the data of any ledger that was
@@ -83,14 +84,13 @@ pub fn collected_until(directory: &Path, cluster: Option<&str>) -> Result<Option
     }
     let mut ends: BTreeMap<String, i64> = BTreeMap::new();
     journal::read(&path, |record| {
-        let data = &record.body["compaction"];
-        match record.kind {
-            _ if !is_compaction_record(&record) || data["step"] == "resume" => {}
-            RecordKind::Intent if is_of_cluster(&record, cluster) => {
-                ends.insert(record.id.clone(), data["collects_until_ms"].as_i64().unwrap_or(record.at_ms));
+        let Some(pass) = compaction_of(&record).filter(|data| data.step() != Step::Resume.name()) else { return };
+        match AuditEvent::of(&record) {
+            AuditEvent::Intent(intent) if is_of_cluster(intent, cluster) => {
+                ends.insert(record.id.clone(), pass.collects_until_ms().unwrap_or(record.at_ms));
             }
-            RecordKind::Outcome if data["status"] == "refused" => drop(ends.remove(&record.id)),
-            RecordKind::Outcome if data["status"] != "pending" => {
+            AuditEvent::Outcome(_) if pass.status() == StepStatus::Refused.name() => drop(ends.remove(&record.id)),
+            AuditEvent::Outcome(_) if pass.status() != StepStatus::Pending.name() => {
                 ends.entry(record.id.clone()).and_modify(|end| *end = record.at_ms.min(*end));
             }
             _ => {}

@@ -37,6 +37,10 @@ pub(super) enum DatabaseError {
     Io(#[from] std::io::Error),
     #[error("a row does not match its checksum")]
     Checksum,
+    #[error("the index is ahead of the log")]
+    AheadOfLog,
+    #[error("the log does not contain the last record of the index")]
+    OtherLog,
 }
 
 impl DatabaseError {

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::database::{self, Checkpoint, Database, DatabaseError};
 use super::keys::key_of_record;
 use super::{Index, State};
+use crate::internal::audit::AuditEvent;
 use crate::journal::reader::read_head_at;
 use crate::journal::segments::{self, ChainPosition};
 use crate::journal::{JournalError, RecordKind, RecordPosition, Tail};
@@ -46,9 +47,9 @@ impl Indexer {
         };
         let file = database::path_of(log);
         if file.exists()
-            && let Err(why) = indexer.restore(&file, end)
+            && let Err(e) = indexer.restore(&file, end)
         {
-            warn!(file = %file.display(), why, "rebuilding the index of the audit log");
+            warn!(file = %file.display(), why = e.to_string(), "rebuilding the index of the audit log");
             let _ = Database::remove(&file);
         }
         indexer.catch_up(end);
@@ -59,27 +60,26 @@ impl Indexer {
         self.index.clone()
     }
 
-    fn restore(&mut self, file: &Path, end: ChainPosition) -> Result<(), String> {
-        let open = || Ok::<_, DatabaseError>((Database::open(file)?, Database::open(file)?));
-        let (writer, reader) = open().map_err(|e| e.to_string())?;
-        let checkpoint = reader.read_checkpoint().map_err(|e| e.to_string())?;
+    fn restore(&mut self, file: &Path, end: ChainPosition) -> Result<(), DatabaseError> {
+        let (writer, reader) = (Database::open(file)?, Database::open(file)?);
+        let checkpoint = reader.read_checkpoint()?;
         if checkpoint.end.offset > end.offset {
-            return Err("the index is ahead of the log".to_owned());
+            return Err(DatabaseError::AheadOfLog);
         }
         let archived = || segments::archived_prefix(&self.log).ok().flatten().map(|archived| archived.end);
         let head = read_head_at(&self.log, checkpoint.end.offset).ok().flatten();
         if head != Some(checkpoint.end.head) && archived() != Some(checkpoint.end) {
-            return Err("the log does not contain the last record of the index".to_owned());
+            return Err(DatabaseError::OtherLog);
         }
         (self.database, self.start, self.attempted) = (Some(writer), checkpoint.start, checkpoint.end);
-        let mut state = self.index.lock();
+        let mut state = self.index.0.lock();
         (state.database, state.open) = (Some(reader), checkpoint.open);
         Ok(())
     }
 
     /// Builds the index from the log again, unless that was done since a lookup failed in `generation`.
     pub(in crate::journal) fn rebuild(&mut self, generation: u64, end: ChainPosition) {
-        let mut state = self.index.lock();
+        let mut state = self.index.0.lock();
         if state.generation != generation {
             return;
         }
@@ -98,7 +98,7 @@ impl Indexer {
         self.is_complete = true;
         let failure = self.read_log(end).err();
         self.is_complete = failure.is_none();
-        let mut state = self.index.lock();
+        let mut state = self.index.0.lock();
         (state.failure, state.generation) = (failure, state.generation + 1);
     }
 
@@ -129,8 +129,8 @@ impl Indexer {
     pub(in crate::journal) fn add(&self, kind: RecordKind, id: &str, body: &Value, position: RecordPosition) {
         if self.is_complete {
             let key = key_of_record(kind, id, body);
-            let mut state = self.index.lock();
-            state.open.add(kind, body, position);
+            let mut state = self.index.0.lock();
+            state.open.add(AuditEvent::decode(kind, body), position);
             state.recent.extend(key.map(|key| (key, position)));
         }
     }
@@ -147,7 +147,7 @@ impl Indexer {
             let file = database::path_of(&self.log);
             warn!(file = %file.display(), error = %e, "cannot save the index of the audit log; keeping it in memory");
             if e.is_damage() {
-                self.index.lock().failure = Some(JournalError::new(&self.log, "has a damaged index", e));
+                self.index.0.lock().failure = Some(JournalError::new(&self.log, "has a damaged index", e));
             }
         }
     }
@@ -159,19 +159,19 @@ impl Indexer {
             Some(database) => database,
             None => {
                 let (writer, reader) = (Database::create(&file)?, Database::open(&file)?);
-                self.index.lock().database = Some(reader);
+                self.index.0.lock().database = Some(reader);
                 self.database.insert(writer)
             }
         };
         let archived = segments::list(&segments::directory_of(&self.log))?.archived;
         let start = archived.map_or(0, |archived| archived.end.offset);
-        let state = self.index.lock();
+        let state = self.index.0.lock();
         let rows: Vec<_> = state.recent.iter().map(|(key, position)| (key.clone(), *position)).collect();
         let checkpoint = Checkpoint { start, end, open: state.open.clone() };
         drop(state);
         database.save(&rows, &checkpoint, start > self.start)?;
         self.start = start;
-        self.index.lock().recent.clear();
+        self.index.0.lock().recent.clear();
         Ok(())
     }
 }

@@ -7,19 +7,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trimtab_target_api::internal::is_same_cluster;
 
+use crate::internal::audit::{AuditEvent, OutcomeView};
 use crate::journal::{RecordKind, RecordPosition, key_of_recovery};
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
 
 /// The key that identifies a record among those that must be written only once. Each part ends with a newline, so the
 /// leading parts select a group. Outcomes are grouped by scan, which keeps a scan's writes and lookups on few pages.
 pub(super) fn key_of_record(kind: RecordKind, id: &str, body: &Value) -> Option<String> {
     match kind {
         RecordKind::Outcome => {
-            let (scan, decision) = (text(&body["scan"]["id"]), text(&body["decision"]));
-            Some(format!("{}{decision}\n{}\n{}\n", prefix_of_scan(scan), text(&body["executor"]), body["started_ms"]))
+            let outcome = OutcomeView(body);
+            let (scan, started_ms) = (outcome.scan().id().unwrap_or_default(), Value::from(outcome.started_ms()));
+            Some(format!("{}{}\n{}\n{started_ms}\n", prefix_of_scan(scan), outcome.decision(), outcome.executor()))
         }
         RecordKind::Scan => Some(format!("scan\n{id}\n")),
         RecordKind::Notice => Some(format!("notice\n{id}\n")),
@@ -74,22 +72,16 @@ pub(in crate::journal) struct OpenIntents(BTreeMap<String, OpenIntent>);
 
 impl OpenIntents {
     /// Applies the next record of the log, and returns the intent that it closes. An intent after an outcome is a retry.
-    pub(in crate::journal) fn add(
-        &mut self,
-        kind: RecordKind,
-        body: &Value,
-        RecordPosition { at, length }: RecordPosition,
-    ) -> Option<OpenIntent> {
-        let decision = &body["decision"];
-        match kind {
-            RecordKind::Intent => {
-                let key = format!("{}/{}", text(&decision["id"]), text(&decision["scan"]["id"]));
-                let [target, cluster] =
-                    [&decision["target"], &body["cluster"]].map(|name| name.as_str().map(Into::into));
+    pub(in crate::journal) fn add(&mut self, event: AuditEvent<'_>, position: RecordPosition) -> Option<OpenIntent> {
+        let (RecordPosition { at, length }, scan) = (position, event.scan().unwrap_or_default());
+        match event {
+            AuditEvent::Intent(intent) => {
+                let key = format!("{}/{scan}", intent.decision().id());
+                let [target, cluster] = [intent.decision().target(), intent.cluster()].map(|name| name.map(Into::into));
                 self.0.insert(key.clone(), OpenIntent { key, target, cluster, at, length });
                 None
             }
-            RecordKind::Outcome => self.0.remove(&format!("{}/{}", text(decision), text(&body["scan"]["id"]))),
+            AuditEvent::Outcome(outcome) => self.0.remove(&format!("{}/{scan}", outcome.decision())),
             _ => None,
         }
     }

@@ -7,8 +7,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Console;
-use super::views::{ProgressView, RecoveryView};
+use super::{ProgressView, RecoveryView};
+use crate::Console;
 use trimtab_recovery_worker::RecoveryProgress;
 use trimtab_runtime::worker::Failure;
 
@@ -19,7 +19,7 @@ const CACHE_TTL: Duration = Duration::from_millis(500);
 
 /// The cached progress reports.
 #[derive(Default)]
-pub(super) struct ProgressCache(Mutex<State>);
+pub(crate) struct ProgressCache(Mutex<State>);
 
 #[derive(Default)]
 struct State {

@@ -1,0 +1,105 @@
+//! Searches audit logs for the `trimtab` program. These items are unsupported and can change in any release.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use trimtab_events::names::Naming;
+use trimtab_events::{Reason, STORAGE, Status};
+use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, target_of};
+use trimtab_runtime::journal::{self, JournalError, Record};
+
+/// The status of an action that has an intent but no outcome. Released JSON value.
+pub const IN_PROGRESS: &str = "under way";
+
+/// One action or recovery, merged from its records.
+#[derive(Debug, Default)]
+#[allow(missing_docs, reason = "the fields of `audit list`")]
+pub struct Action {
+    pub decision: String,
+    pub scan: String,
+    pub at_ms: i64,
+    pub target: String,
+    pub subject: String,
+    pub verdict: String,
+    pub status: String,
+    pub freed: u64,
+    /// `None` if it is unknown.
+    pub bytes: Option<i64>,
+    /// The reason with the storage totals, if the outcome has it.
+    pub storage: Option<Reason>,
+    pub trace_id: String,
+    pub executor: String,
+    pub is_compaction: bool,
+}
+
+/// The actions whose subject contains `text`, in the order in which they started.
+pub fn list_actions(files: &[PathBuf], text: &str) -> Result<Vec<Action>, JournalError> {
+    let mut by_id = BTreeMap::new();
+    for file in files {
+        journal::read(file, |record| {
+            let scan = match AuditEvent::of(&record) {
+                _ if !record.subject.contains(text) => return,
+                event @ (AuditEvent::Intent(_) | AuditEvent::Outcome(_)) => event.scan().unwrap_or_default().to_owned(),
+                // A recovery has one record per partition.
+                AuditEvent::Recovery(recovery) => format!("{}{}", recovery.lane(), record.subject),
+                _ => return,
+            };
+            let (_, action) = by_id.entry((record.id.clone(), scan)).or_insert((record.at_ms, Action::default()));
+            action.merge(&record);
+        })?;
+    }
+    let mut actions = Vec::from_iter(by_id);
+    actions.sort_by_key(|(_, (started_ms, _))| *started_ms);
+    Ok(actions.into_iter().map(|((decision, scan), (_, action))| Action { decision, scan, ..action }).collect())
+}
+
+impl Action {
+    fn merge(&mut self, record: &Record) {
+        self.subject.clone_from(&record.subject);
+        self.at_ms = record.at_ms;
+        if let Some(target) = target_of(record) {
+            self.target = target.into();
+        }
+        if !record.trace_id.is_empty() {
+            self.trace_id.clone_from(&record.trace_id);
+        }
+        match AuditEvent::of(record) {
+            AuditEvent::Outcome(outcome) => {
+                (self.verdict, self.status) = (outcome.verdict().into(), outcome.status().into());
+                (self.freed, self.bytes) = (outcome.freed_count(), outcome.freed_bytes());
+                self.executor = outcome.executor().into();
+                self.storage = outcome.reasons().into_iter().find(|reason| reason.rule == STORAGE);
+            }
+            AuditEvent::Recovery(recovery) => {
+                (self.verdict, self.status) = ("recover".into(), recovery.state().into());
+                (self.freed, self.bytes) = (recovery.segments().map_or(0, i64::unsigned_abs), recovery.cut_bytes());
+                self.executor = recovery.finisher().into();
+            }
+            AuditEvent::Intent(intent) if self.status.is_empty() => {
+                (self.verdict, self.status) = (intent.decision().verdict().into(), IN_PROGRESS.into());
+                self.bytes = Some(0);
+            }
+            _ => {}
+        }
+        if let Some(compaction) = compaction_of(record) {
+            self.is_compaction = true;
+            // Only a verified forecast shows how much a pass freed.
+            self.bytes = compaction.expected().freed_bytes().filter(|_| self.status == Status::Done.name());
+        }
+    }
+}
+
+/// The records with this id, trace id or subject, in time order. A subject needs no scheme.
+pub fn find_records(files: &[PathBuf], name: &str) -> Result<Vec<Record>, JournalError> {
+    let mut found = Vec::new();
+    for file in files {
+        journal::read(file, |record| {
+            let is_subject = record.subject == name || Naming::split(&record.subject).1 == name;
+            if record.id == name || is_subject || (!name.is_empty() && record.trace_id == name) {
+                found.push(record);
+            }
+        })?;
+    }
+    found.sort_by_key(|record| (record.at_ms, record.seq));
+    Ok(found)
+}
