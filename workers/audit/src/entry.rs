@@ -19,8 +19,8 @@ pub fn entry_for_event(event: &Event, body: &Body, trace_id: String) -> Result<O
         Body::Notice(notice) => (RecordKind::Notice, event.id.clone(), notice.subject.clone(), notice.trace_id.clone()),
         Body::ScanReport(report) => (RecordKind::Scan, report.scan.id.to_string(), String::new(), trace_id),
         Body::RecoveryOutcome(outcome) => {
-            let folder = outcome.folder.iter().map(|folder| format!("/{folder}"));
-            let subject = outcome.log_dir.clone() + &folder.collect::<String>();
+            let partition = outcome.folder.iter().map(|partition| format!("/{partition}"));
+            let subject = outcome.log_dir.clone() + &partition.collect::<String>();
             (RecordKind::Recovery, outcome.run.to_string(), subject, outcome.trace_id.clone())
         }
         _ => return Ok(None),

@@ -61,7 +61,12 @@ impl Worker for Audit {
         Role::Audit
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, _out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(
+        &'a self,
+        event: &'a Event,
+        body: Body,
+        _publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             if matches!(body, Body::Outcome(_) | Body::RecoveryOutcome(_)) {
                 self.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;

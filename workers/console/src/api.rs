@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -31,7 +30,7 @@ struct Problem {
 }
 
 pub(super) fn error_response(error: &HttpError) -> Response {
-    (error.status, Json(Problem { error: error.says.clone() })).into_response()
+    (error.status, Json(Problem { error: error.message.clone() })).into_response()
 }
 
 /// The query parameters of the plan's item list.
@@ -57,7 +56,7 @@ impl ListQuery {
             None | Some("") => None,
             Some("true") => Some(true),
             Some("false") => Some(false),
-            Some(_) => return Err(HttpError::new(StatusCode::BAD_REQUEST, "acts must be true or false")),
+            Some(_) => return Err(HttpError::bad_request("acts must be true or false")),
         };
         Ok(Filter {
             namespace: some(&self.namespace),
@@ -71,10 +70,7 @@ impl ListQuery {
     pub(super) fn part(&self) -> Result<PagePosition, HttpError> {
         let mark = |text: &str| {
             PageCursor::parse(text).ok_or_else(|| {
-                HttpError::new(
-                    StatusCode::BAD_REQUEST,
-                    "after and before must be a next or previous value from an earlier response",
-                )
+                HttpError::bad_request("after and before must be a next or previous value from an earlier response")
             })
         };
         Ok(match (self.after.as_deref(), self.before.as_deref(), self.last.is_some()) {
@@ -82,7 +78,7 @@ impl ListQuery {
             (None, Some(before), false) => PagePosition::Before(mark(before)?),
             (None, None, true) => PagePosition::Last,
             (None, None, false) => PagePosition::First,
-            _ => return Err(HttpError::new(StatusCode::BAD_REQUEST, "use only one of after, before and last")),
+            _ => return Err(HttpError::bad_request("use only one of after, before and last")),
         })
     }
 }
@@ -100,16 +96,8 @@ impl ActsQuery {
             let (at, id) = text.split_once('_')?;
             Some((at.parse().ok()?, id.parse().ok()?))
         };
-        match self.before.as_deref() {
-            None => Ok(None),
-            Some(text) => match parse(text) {
-                Some(before) => Ok(Some(before)),
-                None => Err(HttpError::new(
-                    StatusCode::BAD_REQUEST,
-                    "before must be the next value from an earlier response",
-                )),
-            },
-        }
+        let invalid = || HttpError::bad_request("before must be the next value from an earlier response");
+        self.before.as_deref().map(|text| parse(text).ok_or_else(invalid)).transpose()
     }
 }
 
@@ -129,7 +117,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/api/v1/plan/items", get(items))
         .route("/api/v1/plan/items/{id}", get(item))
         .route("/api/v1/acts", get(acts))
-        .route("/api/v1/stories", get(story))
+        .route("/api/v1/stories", get(timeline))
         .route("/api/v1/limits", get(limits))
         .route("/api/v1/marks", get(marks))
         .route("/api/v1/dead-letters", get(letters))
@@ -177,7 +165,7 @@ async fn acts(State(console): State<Arc<Console>>, Query(query): Query<ActsQuery
     Ok(Json(console.acts(query.before()?).await?))
 }
 
-async fn story(State(console): State<Arc<Console>>, Query(query): Query<TimelineQuery>) -> ApiResult<TimelineView> {
+async fn timeline(State(console): State<Arc<Console>>, Query(query): Query<TimelineQuery>) -> ApiResult<TimelineView> {
     Ok(Json(console.timeline(&query.about).await?))
 }
 
@@ -205,19 +193,22 @@ async fn record(State(console): State<Arc<Console>>) -> ApiResult<Vec<AuditFile>
     Ok(Json(console.audit_index.files()))
 }
 
-/// An API path for the OpenAPI document. Each parameter is (name, location, required, description).
+/// An API path for the OpenAPI document.
 struct Endpoint {
     path: &'static str,
-    says: &'static str,
+    summary: &'static str,
     schema: fn(&mut SchemaGenerator) -> schemars::Schema,
-    parameters: &'static [(&'static str, &'static str, bool, &'static str)],
+    parameters: Parameters,
 }
 
-fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> schemars::Schema {
-    generator.subschema_for::<T>()
+/// The name, the location, whether it is required, and the description of each parameter.
+type Parameters = &'static [(&'static str, &'static str, bool, &'static str)];
+
+const fn endpoint<T: JsonSchema>(path: &'static str, summary: &'static str, parameters: Parameters) -> Endpoint {
+    Endpoint { path, summary, schema: SchemaGenerator::subschema_for::<T>, parameters }
 }
 
-const LIST_PARAMETERS: &[(&str, &str, bool, &str)] = &[
+const LIST_PARAMETERS: Parameters = &[
     (
         "namespace",
         "query",
@@ -241,79 +232,43 @@ const LIST_PARAMETERS: &[(&str, &str, bool, &str)] = &[
 const TARGETS_PATH: &str = "/api/v1/targets";
 
 const PATHS: &[Endpoint] = &[
-    Endpoint {
-        path: TARGETS_PATH,
-        says: "The state of each target, and the totals. Only on a console with several targets",
-        schema: schema_of::<TargetsView>,
-        parameters: &[],
-    },
-    Endpoint { path: "/api/v1/overview", says: "Status overview", schema: schema_of::<Overview>, parameters: &[] },
-    Endpoint {
-        path: "/api/v1/plan",
-        says: "Summary of the latest plan",
-        schema: schema_of::<PlanView>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/plan/items",
-        says: "Items of the latest plan, largest first, in pages of 100",
-        schema: schema_of::<CandidatesView>,
-        parameters: LIST_PARAMETERS,
-    },
-    Endpoint {
-        path: "/api/v1/plan/items/{id}",
-        says: "One item with its evidence",
-        schema: schema_of::<CandidateView>,
-        parameters: &[("id", "path", true, "The item's number in the plan")],
-    },
-    Endpoint {
-        path: "/api/v1/acts",
-        says: "Actions, newest first, in pages of 100",
-        schema: schema_of::<ActionsView>,
-        parameters: &[("before", "query", false, "The page after this cursor: `next` of an earlier response")],
-    },
-    Endpoint {
-        path: "/api/v1/stories",
-        says: "Timeline of a resource, decision, scan or trace, from the audit log",
-        schema: schema_of::<TimelineView>,
-        parameters: &[("about", "query", true, "A resource name, or the ID of a decision, scan or trace")],
-    },
-    Endpoint {
-        path: "/api/v1/limits",
-        says: "Safety limits, and recent scans and approved plans",
-        schema: schema_of::<LimitsView>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/marks",
-        says: "Stale subscribers in their grace period, and protections",
-        schema: schema_of::<MarksView>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/dead-letters",
-        says: "Dead letters, newest first",
-        schema: schema_of::<Vec<DeadLetterView>>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/recoveries",
-        says: "Running and finished recoveries of Kafka log directories",
-        schema: schema_of::<Vec<RecoveryView>>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/disks",
-        says: "The latest disk report of each bookie, and the reclaimed space",
-        schema: schema_of::<DisksView>,
-        parameters: &[],
-    },
-    Endpoint {
-        path: "/api/v1/record",
-        says: "Audit log files and their verification status",
-        schema: schema_of::<Vec<AuditFile>>,
-        parameters: &[],
-    },
+    endpoint::<TargetsView>(
+        TARGETS_PATH,
+        "The state of each target, and the totals. Only on a console with several targets",
+        &[],
+    ),
+    endpoint::<Overview>("/api/v1/overview", "Status overview", &[]),
+    endpoint::<PlanView>("/api/v1/plan", "Summary of the latest plan", &[]),
+    endpoint::<CandidatesView>(
+        "/api/v1/plan/items",
+        "Items of the latest plan, largest first, in pages of 100",
+        LIST_PARAMETERS,
+    ),
+    endpoint::<CandidateView>(
+        "/api/v1/plan/items/{id}",
+        "One item with its evidence",
+        &[("id", "path", true, "The item's number in the plan")],
+    ),
+    endpoint::<ActionsView>(
+        "/api/v1/acts",
+        "Actions, newest first, in pages of 100",
+        &[("before", "query", false, "The page after this cursor: `next` of an earlier response")],
+    ),
+    endpoint::<TimelineView>(
+        "/api/v1/stories",
+        "Timeline of a resource, decision, scan or trace, from the audit log",
+        &[("about", "query", true, "A resource name, or the ID of a decision, scan or trace")],
+    ),
+    endpoint::<LimitsView>("/api/v1/limits", "Safety limits, and recent scans and approved plans", &[]),
+    endpoint::<MarksView>("/api/v1/marks", "Stale subscribers in their grace period, and protections", &[]),
+    endpoint::<Vec<DeadLetterView>>("/api/v1/dead-letters", "Dead letters, newest first", &[]),
+    endpoint::<Vec<RecoveryView>>(
+        "/api/v1/recoveries",
+        "Running and finished recoveries of Kafka log directories",
+        &[],
+    ),
+    endpoint::<DisksView>("/api/v1/disks", "The latest disk report of each bookie, and the reclaimed space", &[]),
+    endpoint::<Vec<AuditFile>>("/api/v1/record", "Audit log files and their verification status", &[]),
 ];
 
 /// Generates the OpenAPI 3.1 document of the read-only API from its types.
@@ -324,19 +279,19 @@ pub fn openapi() -> Value {
     let mut generator = SchemaGenerator::new(settings);
     let mut paths = BTreeMap::new();
     let problem = generator.subschema_for::<Problem>();
-    for Endpoint { path, says, schema, parameters } in PATHS {
+    for Endpoint { path, summary, schema, parameters } in PATHS {
         let schema = schema(&mut generator);
         let parameters: Vec<Value> = parameters
             .iter()
-            .map(|(name, place, required, says)| {
+            .map(|(name, place, required, summary)| {
                 let kind = if *place == "path" { "integer" } else { "string" };
-                json!({"name": name, "in": place, "required": required, "description": says, "schema": {"type": kind}})
+                json!({"name": name, "in": place, "required": required, "description": summary, "schema": {"type": kind}})
             })
             .collect();
         let mut described = json!({"get": {
-            "summary": says,
+            "summary": summary,
             "responses": {
-                "200": {"description": says, "content": {"application/json": {"schema": schema}}},
+                "200": {"description": summary, "content": {"application/json": {"schema": schema}}},
                 "default": {"description": "Error", "content": {"application/json": {"schema": problem}}},
             },
         }});

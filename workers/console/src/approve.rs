@@ -4,20 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::Response;
-use axum::{Extension, response::IntoResponse};
+use axum::response::Redirect;
 use futures::FutureExt;
 use futures::StreamExt;
 use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
-use trimtab_events::{Event, Proposed};
+use trimtab_events::Event;
 use trimtab_target_api::Class;
 
-use super::access::User;
 use super::commands::Fields;
 use super::plan_index::{PlanIndex, Selection};
+use super::site::Caller;
 use super::views::approvals::{Approved, DISPATCHED};
 use super::{Console, HttpError, PlanDispatcher};
 use trimtab_executor::Executor;
@@ -99,42 +96,34 @@ impl Console {
 }
 
 /// Approves the selection whose digest the user submitted.
-pub(super) async fn approve(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> Result<Response, HttpError> {
+pub(super) async fn approve(Caller(console, user): Caller, fields: Fields) -> Result<Redirect, HttpError> {
     let (plan, digest) = (fields.required("plan")?.to_owned(), fields.required("digest")?.to_owned());
     let confirmed = fields.optional("although") == Some("yes");
-    let conflict = |says: &str| HttpError::new(StatusCode::CONFLICT, says);
+    let conflict = |why: &str| HttpError::conflict(format!("{why}. Nothing was executed"));
     let index = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan);
     let Some(index) = index else {
-        return Err(conflict("a newer plan has replaced the one you reviewed; reload the plan. Nothing was executed"));
+        return Err(conflict("a newer plan has replaced the one you reviewed; reload the plan"));
     };
     let of = index.clone();
     let selection = console.blocking(move || of.selection()).await?;
     if selection.digest != digest {
-        return Err(conflict(
-            "the plan or its excluded items changed after you reviewed it; review it again. Nothing was \
-                 executed",
-        ));
+        return Err(conflict("the plan or its excluded items changed after you reviewed it; review it again"));
     }
     // The approval relies on the audit log, so verify all of it before appending.
     console.verify_audit_log().await?;
     let obstacles = console.obstacles(&index, &selection).await?;
     if let Some(why) = obstacles.blocker {
-        return Err(conflict(&format!("{why}. Nothing was executed")));
+        return Err(conflict(&why));
     }
     if let Some(why) = obstacles.limit.as_ref().filter(|_| !confirmed) {
-        return Err(conflict(&format!(
+        return Err(HttpError::conflict(format!(
             "the plan exceeds a safety limit: {why}. Override the limit or exclude some items"
         )));
     }
     if let Some(identity) = console.plan_runner.other_cluster(&index.head.cluster, &index.notes.fingerprint).await? {
         let cluster = &index.head.cluster;
         return Err(conflict(&format!(
-            "the plan is for cluster {cluster:?}, but the console is connected to {identity:?}. Nothing was \
-             executed"
+            "the plan is for cluster {cluster:?}, but the console is connected to {identity:?}"
         )));
     }
     let span = plan_span(index.scan.id);
@@ -187,7 +176,7 @@ pub(super) async fn approve(
         .instrument(span)
         .boxed(),
     );
-    Ok(console.redirect_to("/acts?done=approved").into_response())
+    Ok(console.redirect_to("/acts?done=approved"))
 }
 
 impl Console {
@@ -195,18 +184,18 @@ impl Console {
     async fn dispatch(&self, index: &Arc<PlanIndex>, ids: Vec<i64>) {
         match &self.parts.hands {
             PlanDispatcher::None(_) => {}
-            PlanDispatcher::Executor { executor, out, at_once } => {
-                let each = |id| self.execute_decision(index, id, executor, out);
+            PlanDispatcher::Executor { executor, out: publisher, at_once } => {
+                let each = |id| self.execute_decision(index, id, executor, publisher);
                 futures::stream::iter(ids).for_each_concurrent((*at_once).max(1), each).await;
             }
-            PlanDispatcher::Signed { signer, out, instance } => {
+            PlanDispatcher::Signed { signer, out: publisher, instance } => {
                 let source = source("console", instance);
                 for some in ids.chunks(BATCH_SIZE) {
                     if self.parts.stop.is_cancelled() {
                         self.count_unrecorded(index, "not begun", some.len() as u64);
                         continue;
                     }
-                    let sent = self.send(index, some, signer, &source, out).await;
+                    let sent = self.send(index, some, signer, &source, publisher).await;
                     if let Err(e) = sent {
                         warn!(error = %e, "cannot send decisions of an approved plan to the executors");
                         self.count_unrecorded(index, "not sent", some.len() as u64);
@@ -226,7 +215,7 @@ impl Console {
         self.blocking(move || index.decision(id)).await
     }
 
-    async fn execute_decision(&self, index: &Arc<PlanIndex>, id: i64, executor: &Executor, out: &Publisher) {
+    async fn execute_decision(&self, index: &Arc<PlanIndex>, id: i64, executor: &Executor, publisher: &Publisher) {
         if self.parts.stop.is_cancelled() {
             return self.count_unrecorded(index, "not begun", 1);
         }
@@ -240,7 +229,7 @@ impl Console {
             if self.parts.stop.is_cancelled() {
                 return Ok(false);
             }
-            execute(executor, &decision, out).await.map(|_| true)
+            execute(executor, &decision, publisher).await.map(|_| true)
         };
         match executed.await {
             Ok(true) => {}
@@ -258,7 +247,7 @@ impl Console {
         ids: &[i64],
         signer: &Signer,
         source: &str,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<(), Failure> {
         let mut events = Vec::with_capacity(ids.len());
         for id in ids {
@@ -267,18 +256,10 @@ impl Console {
             events.push(Event::new(decision.id.to_string(), source, &self.parts.target, now, trace, decision)?);
         }
         signer.sign_all(&mut events).map_err(|e| Failure::new(Class::Bug, e))?;
-        for published in out.emit_all(&events).await? {
-            self.count_unrecorded(
-                index,
-                if published == Published::Outstanding { "another outstanding" } else { DISPATCHED },
-                1,
-            );
+        for published in publisher.emit_all(&events).await? {
+            let status = if published == Published::Outstanding { "another outstanding" } else { DISPATCHED };
+            self.count_unrecorded(index, status, 1);
         }
         Ok(())
     }
-}
-
-/// The numbers of actions, ledgers and bytes, for display.
-pub(super) fn totals(proposed: Proposed) -> (u64, u64, i64) {
-    (proposed.acts, proposed.ledgers, i64::try_from(proposed.bytes).unwrap_or(i64::MAX))
 }

@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::extract::{Form, FromRequest, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
+use serde_json::{Value, json};
 use trimtab_bus::Published;
 use trimtab_events::Protection;
 use trimtab_target_api::Class;
@@ -16,7 +17,7 @@ use super::access::User;
 use super::audit_index::TargetFilter;
 use super::exclusion_store::Choice;
 use super::plan_index::PlanIndex;
-use super::site::Site;
+use super::site::{Caller, Site};
 use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
@@ -44,14 +45,11 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
         let Form(pairs) =
             Pairs::from_request(request, state).await.map_err(|e| HttpError::new(e.status(), e.body_text()))?;
         let fields = Fields(pairs);
-        match user.zip(site).is_some_and(|(user, site)| {
-            site.access.is_valid_form_token(&user, fields.optional("form").unwrap_or_default())
-        }) {
-            true => Ok(fields),
-            false => {
-                Err(HttpError::new(StatusCode::FORBIDDEN, "the form does not belong to this session; reload the page"))
-            }
+        let token = fields.optional("form").unwrap_or_default();
+        if user.zip(site).is_some_and(|(user, site)| site.access.is_valid_form_token(&user, token)) {
+            return Ok(fields);
         }
+        Err(HttpError::new(StatusCode::FORBIDDEN, "the form does not belong to this session; reload the page"))
     }
 }
 
@@ -61,8 +59,7 @@ impl Fields {
     }
 
     pub(super) fn required(&self, name: &str) -> Result<&str, HttpError> {
-        self.optional(name)
-            .ok_or_else(|| HttpError::new(StatusCode::BAD_REQUEST, format!("the form field {name} is missing")))
+        self.optional(name).ok_or_else(|| HttpError::bad_request(format!("the form field {name} is missing")))
     }
 
     fn numbers(&self, name: &str) -> Vec<i64> {
@@ -70,9 +67,7 @@ impl Fields {
     }
 
     fn id(&self) -> Result<Uuid, HttpError> {
-        self.required("id")?
-            .parse()
-            .map_err(|_| HttpError::new(StatusCode::BAD_REQUEST, "the form field id is not a UUID"))
+        self.required("id")?.parse().map_err(|_| HttpError::bad_request("the form field id is not a UUID"))
     }
 
     /// Redirects to the local page that the form names, or else to the target's page `or`.
@@ -85,13 +80,8 @@ impl Fields {
     }
 }
 
-async fn write_audit_record(
-    console: &Console,
-    kind: RecordKind,
-    id: String,
-    body: serde_json::Value,
-) -> Result<(), Failure> {
-    let entry = Entry { kind, id, subject: String::new(), trace_id: String::new(), body };
+async fn write_audit_record(console: &Console, kind: RecordKind, id: &str, body: Value) -> Result<(), Failure> {
+    let entry = Entry { kind, id: id.to_owned(), subject: String::new(), trace_id: String::new(), body };
     console.parts.journal.write(entry).await?;
     Ok(())
 }
@@ -101,10 +91,7 @@ type Pairs = Form<Vec<(String, String)>>;
 /// Requests a new plan. This changes only what is displayed, so it is not audited.
 pub(super) async fn refresh_plan(State(console): State<Arc<Console>>, _checked_form: Fields) -> FormResult {
     if !console.plan_runner.can_plan() {
-        return Err(HttpError::new(
-            StatusCode::CONFLICT,
-            "this console has no metadata source to plan from; start it with --from",
-        ));
+        return Err(HttpError::conflict("this console has no metadata source to plan from; start it with --from"));
     }
     console.plan_runner.request_plan();
     Ok(console.redirect_to("/?done=looking"))
@@ -117,11 +104,7 @@ pub(super) async fn verify_log(State(console): State<Arc<Console>>, fields: Fiel
 }
 
 /// Excludes items of one page from the plan, or includes them again.
-pub(super) async fn choose(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn choose(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let plan = fields.required("plan")?;
     let index = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan);
     let (runner, back) = (console.plan_runner.clone(), fields.redirect_back(&console, "/plan"));
@@ -150,11 +133,7 @@ fn read_choices(fields: &Fields, index: Option<&PlanIndex>) -> Result<Vec<Choice
 }
 
 /// Confirms a scan that a safety limit or a user stopped.
-pub(super) async fn confirm(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn confirm(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let scan = fields.id()?;
     let gate = console.own_gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
     // Confirm only the stop reason that the user saw. Confirming twice has no effect.
@@ -162,58 +141,40 @@ pub(super) async fn confirm(
         return Ok(console.redirect_to("/limits?done=confirmed"));
     }
     if gate.stopped.as_deref() != fields.optional("why") {
-        return Err(HttpError::new(
-            StatusCode::CONFLICT,
-            "the scan is now stopped for a different reason; reload the page",
-        ));
+        return Err(HttpError::conflict("the scan is now stopped for a different reason; reload the page"));
     }
-    let body = serde_json::json!({ "scan": scan, "by": user.name, "why": gate.stopped });
-    write_audit_record(&console, RecordKind::Confirm, scan.to_string(), body).await?;
+    let body = json!({ "scan": scan, "by": user.name, "why": gate.stopped });
+    write_audit_record(&console, RecordKind::Confirm, &scan.to_string(), body).await?;
     console.parts.scans.confirm(&gate, &user.name).await?;
     Ok(console.redirect_to("/limits?done=confirmed"))
 }
 
 /// Stops a scan or an approved plan.
-pub(super) async fn stop(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn stop(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let scan = fields.id()?;
     let gate = console.own_gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
     if gate.closed().is_none() {
         let approved = console.approved(super::views::MAX_SCANS).await?;
         if console.scan(&gate, &approved).await?.state == "finished" {
-            return Err(HttpError::new(
-                StatusCode::CONFLICT,
-                "the scan or plan has already finished; there is nothing to stop",
-            ));
+            return Err(HttpError::conflict("the scan or plan has already finished; there is nothing to stop"));
         }
-        write_audit_record(
-            &console,
-            RecordKind::Stop,
-            scan.to_string(),
-            serde_json::json!({ "scan": scan, "by": user.name }),
-        )
-        .await?;
+        write_audit_record(&console, RecordKind::Stop, &scan.to_string(), json!({ "scan": scan, "by": user.name }))
+            .await?;
         console.parts.scans.stop(scan, &format!("stopped by {}", user.name)).await?;
     }
     Ok(console.redirect_to("/limits?done=stopped"))
 }
 
 /// Adds or removes a protection.
-pub(super) async fn protect(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn protect(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let remove = fields.optional("remove") == Some("yes");
-    let bad = |says: String| HttpError::new(StatusCode::BAD_REQUEST, says);
     let until = fields.optional("until").map(str::trim).filter(|until| !until.is_empty());
-    let until_ms =
-        until.map(trimtab_runtime::values::parse_until).transpose().map_err(|why| bad(format!("until: {why}")))?;
+    let until_ms = until
+        .map(trimtab_runtime::values::parse_until)
+        .transpose()
+        .map_err(|why| HttpError::bad_request(format!("until: {why}")))?;
     if until_ms.is_some_and(|until| until <= console.parts.clock.now_ms()) {
-        return Err(bad("until is in the past; enter the last day of the protection".to_owned()));
+        return Err(HttpError::bad_request("until is in the past; enter the last day of the protection"));
     }
     let subject = fields.required("subject")?.trim().to_owned();
     let exists =
@@ -239,15 +200,15 @@ async fn check_protection_target(console: &Console, subject: &str, remove: bool)
     let Some(TargetFilter { target, cluster }) = &console.filter else { return Ok(()) };
     if !remove && !console.terms.accepts_name(subject) {
         let example = console.terms.example_name();
-        let says = format!("{subject:?} was not protected: target {target} has names like {example}");
-        return Err(HttpError::new(StatusCode::BAD_REQUEST, says));
+        let message = format!("{subject:?} was not protected: target {target} has names like {example}");
+        return Err(HttpError::bad_request(message));
     }
     let is_shared = !subject.contains("://")
         || (remove && {
             let stored = console.parts.activity.all_protections().await?;
             !stored.iter().any(|one| one.target == *cluster && one.protection.subject.trim() == subject)
         });
-    let says = match (is_shared, remove) {
+    let message = match (is_shared, remove) {
         (false, _) => return Ok(()),
         (true, false) => format!(
             "{subject:?} was not protected: a name without a scheme applies to all targets. To protect it in target \
@@ -258,7 +219,7 @@ async fn check_protection_target(console: &Console, subject: &str, remove: bool)
             "the protection of {subject:?} also applies to other targets; remove it with `trimtab protect --remove`"
         ),
     };
-    Err(HttpError::new(StatusCode::BAD_REQUEST, says))
+    Err(HttpError::bad_request(message))
 }
 
 /// With several targets, refuses a change to the dead letter of another target.
@@ -273,45 +234,24 @@ async fn check_dead_letter_target(console: &Console, id: &str) -> Result<(), Htt
 }
 
 /// Returns a dead letter to its queue.
-pub(super) async fn retry(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn retry(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let id = fields.required("id")?;
     check_dead_letter_target(&console, id).await?;
-    write_audit_record(
-        &console,
-        RecordKind::Letter,
-        id.to_owned(),
-        serde_json::json!({ "by": user.name, "what": "put back" }),
-    )
-    .await?;
+    write_audit_record(&console, RecordKind::Letter, id, json!({ "by": user.name, "what": "put back" })).await?;
     match console.parts.bus.retry(id).await.map_err(Failure::from)? {
-        Some(Published::Outstanding) => Err(HttpError::new(
-            StatusCode::CONFLICT,
-            "another decision for this resource is pending; the dead letter was kept",
-        )),
+        Some(Published::Outstanding) => {
+            Err(HttpError::conflict("another decision for this resource is pending; the dead letter was kept"))
+        }
         // `None`: another request has already retried it.
         Some(_) | None => Ok(console.redirect_to("/dead?done=retried")),
     }
 }
 
 /// Discards a dead letter permanently.
-pub(super) async fn discard(
-    State(console): State<Arc<Console>>,
-    Extension(user): Extension<User>,
-    fields: Fields,
-) -> FormResult {
+pub(super) async fn discard(Caller(console, user): Caller, fields: Fields) -> FormResult {
     let id = fields.required("id")?;
     check_dead_letter_target(&console, id).await?;
-    write_audit_record(
-        &console,
-        RecordKind::Letter,
-        id.to_owned(),
-        serde_json::json!({ "by": user.name, "what": "took away" }),
-    )
-    .await?;
+    write_audit_record(&console, RecordKind::Letter, id, json!({ "by": user.name, "what": "took away" })).await?;
     console.parts.bus.forget(id).await.map_err(Failure::from)?;
     Ok(console.redirect_to("/dead?done=dropped"))
 }

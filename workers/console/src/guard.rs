@@ -81,8 +81,8 @@ impl Site {
     fn check_request(&self, request: &Request, user: Option<&User>) -> Option<HttpError> {
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         if !self.access.is_allowed_host(host) {
-            let says = format!("the host name {host:?} is not allowed; add it to console.hosts");
-            return Some(HttpError::new(StatusCode::MISDIRECTED_REQUEST, says));
+            let message = format!("the host name {host:?} is not allowed; add it to console.hosts");
+            return Some(HttpError::new(StatusCode::MISDIRECTED_REQUEST, message));
         }
         let path = request.uri().path();
         let mutating = is_mutating(request);
@@ -93,15 +93,15 @@ impl Site {
             return None;
         }
         let Some(user) = user else {
-            let says = match self.access.has_login() {
+            let message = match self.access.has_login() {
                 true => "authentication required; log in or send a bearer token",
                 false => "authentication required; connect through a trusted proxy that sets the identity header",
             };
-            return Some(HttpError::new(StatusCode::UNAUTHORIZED, says));
+            return Some(HttpError::new(StatusCode::UNAUTHORIZED, message));
         };
         if mutating && path != "/logout" && user.grade < Grade::Operator {
-            let says = format!("{} has the viewer role; this request requires the operator role", user.name);
-            return Some(HttpError::new(StatusCode::FORBIDDEN, says));
+            let message = format!("{} has the viewer role; this request requires the operator role", user.name);
+            return Some(HttpError::new(StatusCode::FORBIDDEN, message));
         }
         None
     }

@@ -164,7 +164,7 @@ pub struct Console {
     blocking_permits: Semaphore,
     watchers: Arc<Semaphore>,
     /// The status of the feed of remote outcomes; `None` if the console does not read that feed.
-    hearing: parking_lot::Mutex<Option<outcome_feed::FeedStatus>>,
+    feed: parking_lot::Mutex<Option<outcome_feed::FeedStatus>>,
     /// The cached store data of the overview, and when it was read.
     stored: tokio::sync::Mutex<Option<(tokio::time::Instant, Result<views::StoreStatus, Failure>)>>,
     /// The cached dead letter count, and when it was read. Counting over NATS reads every dead letter.
@@ -245,7 +245,7 @@ impl Console {
             site,
             blocking_permits: Semaphore::new(MAX_BLOCKING_READS),
             watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
-            hearing: parking_lot::Mutex::default(),
+            feed: parking_lot::Mutex::default(),
             stored: tokio::sync::Mutex::default(),
             dead: tokio::sync::Mutex::default(),
             recovery_cache: views::ProgressCache::default(),
@@ -272,12 +272,20 @@ impl Console {
 #[derive(Debug, Clone)]
 pub(crate) struct HttpError {
     status: StatusCode,
-    says: String,
+    message: String,
 }
 
 impl HttpError {
-    fn new(status: StatusCode, says: impl Into<String>) -> HttpError {
-        HttpError { status, says: says.into() }
+    fn new(status: StatusCode, message: impl Into<String>) -> HttpError {
+        HttpError { status, message: message.into() }
+    }
+
+    fn bad_request(message: impl Into<String>) -> HttpError {
+        HttpError::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    fn conflict(message: impl Into<String>) -> HttpError {
+        HttpError::new(StatusCode::CONFLICT, message)
     }
 
     fn not_found(message: &str) -> HttpError {

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The stream starts with the current state, because the page was rendered earlier or has lost its connection.
 pub(super) async fn live(State(console): State<Arc<Console>>) -> Result<Response, HttpError> {
     // Subscribe first, so that no change falls between the current state and the updates.
-    let of = (console.audit_index.watch(), console.clone());
+    let of = (console.audit_index.subscribe(), console.clone());
     let acts = futures::stream::unfold(of, |(mut acts, console)| async move {
         let rendered = match acts.recv().await {
             Ok(update) if update.has_approval => render_summaries(&console).await.ok()?.into(),
@@ -78,8 +78,8 @@ pub(super) async fn recovery(State(console): State<Arc<Console>>) -> Result<Resp
 /// Builds the event stream response for one connection.
 fn stream_events(console: &Console, events: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, HttpError> {
     let permit = console.watchers.clone().try_acquire_owned().map_err(|_| {
-        let says = "too many live connections; reload the page to see updates";
-        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, says)
+        let message = "too many live connections; reload the page to see updates";
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })?;
     let events = futures::stream::unfold((Box::pin(events), permit), |(mut events, permit)| async move {
         let rendered = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
@@ -124,13 +124,10 @@ fn render_update(console: &Console, update: &AuditUpdate) -> Bytes {
     for act in update.acts.iter().filter(is_shown) {
         let act = console.act_view(act.clone());
         // A later row with the same ID replaces this one.
-        text.push_str(&render_event(
-            "act",
-            &format!("id: {}\n", pages::row_id(&act)),
-            pages::act_row(console.base(), &act),
-        ));
+        let id = format!("id: {}\n", pages::row_id(&act));
+        text.push_str(&render_event("act", &id, pages::act_row(console.base(), &act)));
     }
-    if let Some(approved) = console.approved_now(&update.came) {
+    if let Some(approved) = console.approved_now(&update.outcomes) {
         text.push_str(&render_event("approved", "", pages::approved_card(console.base(), &approved, console.terms)));
     }
     text.push_str(&render_event("record", "", pages::audit_log_status(console)));

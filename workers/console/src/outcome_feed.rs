@@ -24,16 +24,16 @@ pub(super) struct FeedStatus {
 impl Console {
     /// The feed's status; `None` if this console does not read the feed.
     pub(super) fn feed_status(&self) -> Option<FeedStatus> {
-        self.hearing.lock().clone()
+        self.feed.lock().clone()
     }
 
     fn update_feed_status(&self, change: impl FnOnce(&mut FeedStatus)) {
-        change(self.hearing.lock().get_or_insert_default());
+        change(self.feed.lock().get_or_insert_default());
     }
 
     /// Shows on the pages why outcomes from remote executors are unavailable.
     pub fn set_feed_error(&self, why: &str) {
-        self.update_feed_status(|hearing| hearing.failed = Some(why.to_owned()));
+        self.update_feed_status(|feed| feed.failed = Some(why.to_owned()));
     }
 }
 
@@ -67,7 +67,7 @@ mod over_nats {
                     Ok(false) => POLL_INTERVAL,
                     Err(e) => {
                         let why = e.to_string();
-                        if self.feed_status().is_none_or(|hearing| hearing.failed.as_ref() != Some(&why)) {
+                        if self.feed_status().is_none_or(|feed| feed.failed.as_ref() != Some(&why)) {
                             tracing::warn!(why, "the console cannot read outcomes from NATS; retrying");
                         }
                         self.set_feed_error(&why);
@@ -95,11 +95,11 @@ mod over_nats {
             });
             added.await.map_err(|e| Failure::new(Class::Bug, e))??;
             *place = read.place;
-            self.update_feed_status(|hearing| {
-                hearing.missed += read.missed;
-                hearing.failed = None;
+            self.update_feed_status(|feed| {
+                feed.missed += read.missed;
+                feed.failed = None;
                 if !read.more {
-                    hearing.until_ms = Some(self.parts.clock.now_ms());
+                    feed.until_ms = Some(self.parts.clock.now_ms());
                 }
             });
             Ok(read.more)
@@ -119,7 +119,7 @@ mod over_nats {
                 && let Err(e) = trusted.check(event)
             {
                 tracing::warn!(event = event.id, error = %e, "hiding an outcome that has no trusted signature");
-                self.update_feed_status(|hearing| hearing.unsigned += 1);
+                self.update_feed_status(|feed| feed.unsigned += 1);
                 return Ok(());
             }
             let Ok(body) = event.body() else { return Ok(()) };

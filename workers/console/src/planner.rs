@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use schemars::JsonSchema;
+use serde::Serialize;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -36,14 +38,18 @@ pub trait PlanOrigin: Send + Sync {
 }
 
 /// The progress of planning.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct PlanningState {
-    /// When the current planning run started; `None` if there is none.
-    pub(super) since_ms: Option<i64>,
-    /// The number of items found so far.
-    pub(super) items: u64,
+#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
+#[schemars(rename = "LookingView")]
+pub(crate) struct PlanningState {
+    /// Whether this console creates plans.
+    #[serde(rename = "can_look")]
+    pub(crate) can_plan: bool,
+    /// When the current planning run started, in milliseconds since the Unix epoch; absent if none is running.
+    pub(crate) since_ms: Option<i64>,
+    /// The number of items that the run has found so far.
+    pub(crate) items: u64,
     /// The error of the last run, if it failed.
-    pub(super) failed: Option<String>,
+    pub(crate) failed: Option<String>,
 }
 
 /// Runs the planner in the background and holds the latest plan.
@@ -117,7 +123,7 @@ impl PlanRunner {
 
     pub(super) fn state(&self) -> PlanningState {
         let state = self.state.lock().clone();
-        PlanningState { items: self.items.load(Ordering::Relaxed), ..state }
+        PlanningState { can_plan: self.can_plan(), items: self.items.load(Ordering::Relaxed), ..state }
     }
 
     pub(super) fn can_plan(&self) -> bool {

@@ -91,8 +91,8 @@ async fn forward(
         return Err(HttpError::not_found("no such page"));
     }
     let joined = member.joined.lock().clone().map_err(|cause| {
-        let says = format!("target {} is unavailable: {cause}", member.target.name);
-        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, says)
+        let message = format!("target {} is unavailable: {cause}", member.target.name);
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })?;
     let mut routes = joined.routes.get_or_init(|| target_routes(joined.console.clone())).clone();
     let Ok(response) = routes.call(request).await;

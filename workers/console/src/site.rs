@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::Path;
+use axum::extract::rejection::ExtensionRejection;
+use axum::extract::{FromRequestParts, Path};
 use axum::http::header;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest, Sha256};
 
-use crate::HttpError;
-use crate::access::Access;
+use crate::access::{Access, User};
+use crate::{Console, HttpError};
 
 /// The pages below one URL prefix.
 pub(crate) struct Site {
@@ -21,6 +23,18 @@ pub(crate) struct Site {
     pub(crate) base: String,
     /// The names in the target switcher. Empty for a console with one target.
     pub(crate) targets: Vec<String>,
+}
+
+/// The console that a request is for, and the user whom the guard has authenticated.
+pub(crate) struct Caller(pub(crate) Arc<Console>, pub(crate) User);
+
+impl FromRequestParts<Arc<Console>> for Caller {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Caller, ExtensionRejection> {
+        let Extension(user) = Extension::from_request_parts(request, console).await?;
+        Ok(Caller(console.clone(), user))
+    }
 }
 
 /// The URL prefix of one of several targets.

@@ -41,10 +41,10 @@ pub fn action_span(decision: &Decision) -> Span {
 ///
 /// # Errors
 /// As [`Executor::execute`].
-pub async fn execute(executor: &Executor, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
+pub async fn execute(executor: &Executor, decision: &Decision, publisher: &Publisher) -> Result<Outcome, Failure> {
     let (span, mut failures) = (action_span(decision), 0);
     loop {
-        let delay = match executor.execute(decision, out).instrument(span.clone()).await {
+        let delay = match executor.execute(decision, publisher).instrument(span.clone()).await {
             result if executor.stop.is_cancelled() => return result,
             Err(Failure::Later { after, .. }) => after,
             Err(Failure::Failed { class: Class::Transient, why }) if failures < MAX_RETRIES => {

@@ -7,14 +7,14 @@ use crate::Executor;
 
 /// The former name of [`execute`](crate::apply::execute).
 #[deprecated(note = "renamed to `execute`")]
-pub async fn carry_out(executor: &Executor, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
-    crate::apply::execute(executor, decision, out).await
+pub async fn carry_out(executor: &Executor, decision: &Decision, publisher: &Publisher) -> Result<Outcome, Failure> {
+    crate::apply::execute(executor, decision, publisher).await
 }
 
 impl Executor {
     /// The former name of [`Executor::execute`].
     #[deprecated(note = "renamed to `execute`")]
-    pub async fn carry_out(&self, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
-        self.execute(decision, out).await
+    pub async fn carry_out(&self, decision: &Decision, publisher: &Publisher) -> Result<Outcome, Failure> {
+        self.execute(decision, publisher).await
     }
 }

@@ -21,8 +21,8 @@ impl Conclusion {
         self
     }
 
-    pub(crate) fn skipped(rule: &'static str, says: impl Into<String>) -> Conclusion {
-        let reasons = vec![reason(rule, says)];
+    pub(crate) fn skipped(rule: &'static str, message: impl Into<String>) -> Conclusion {
+        let reasons = vec![reason(rule, message)];
         Conclusion {
             status: Status::Skipped,
             reasons,
@@ -35,8 +35,8 @@ impl Conclusion {
     }
 }
 
-pub(crate) fn reason(rule: &'static str, says: impl Into<String>) -> Reason {
-    Reason { rule: rule.into(), says: says.into(), inputs: Default::default() }
+pub(crate) fn reason(rule: &'static str, message: impl Into<String>) -> Reason {
+    Reason { rule: rule.into(), says: message.into(), inputs: Default::default() }
 }
 
 pub(crate) const EXPIRED: &str = "the decision has expired or is not valid yet; the next scan will decide again";

@@ -34,15 +34,15 @@ impl Executor {
     /// When a step before the action failed, so nothing was changed. Also when the action's result could not be read or
     /// recorded, which leaves its intent open in the audit log. In both cases a retry is safe: the action runs at most
     /// once.
-    pub async fn execute(&self, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
-        self.execute_from(Origin::Plan, decision, out).await
+    pub async fn execute(&self, decision: &Decision, publisher: &Publisher) -> Result<Outcome, Failure> {
+        self.execute_from(Origin::Plan, decision, publisher).await
     }
 
     pub(crate) async fn execute_from(
         &self,
         origin: Origin,
         decision: &Decision,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<Outcome, Failure> {
         let key = action_key(decision);
         match self.intents.claim(&key).await? {
@@ -50,8 +50,8 @@ impl Executor {
                 let _claim = self.intents.guard(&key);
                 let started = self.now_ms();
                 let reserved = self.intents.earlier_reservation(&key);
-                let conclusion = self.attempt_action(origin, decision, reserved.is_some(), None, out).await?;
-                let outcome = self.finish_action(decision, conclusion, started, out).await?;
+                let conclusion = self.attempt_action(origin, decision, reserved.is_some(), None, publisher).await?;
+                let outcome = self.finish_action(decision, conclusion, started, publisher).await?;
                 if let Some(bytes) = reserved.filter(|_| !has_reservation(&outcome)) {
                     let effects = LoadEffects::of(&decision.reasons).bytes;
                     self.release_reservation(decision, bytes.saturating_add(effects)).await;
@@ -64,20 +64,20 @@ impl Executor {
             }
             Some(IntentState::Open) => {
                 let _claim = self.intents.guard(&key);
-                self.close_open_intent(&key, out).await
+                self.close_open_intent(&key, publisher).await
             }
             Some(IntentState::Closed) => {
                 let missing =
                     || Failure::new(Class::Bug, format!("the audit log has no readable outcome for action {key}"));
                 let outcome = self.read_last_outcome(&key).await?.ok_or_else(missing)?;
-                self.publish_outcome(&outcome, out).await?;
-                let says = format!(
+                self.publish_outcome(&outcome, publisher).await?;
+                let message = format!(
                     "not repeated: the audit log already has an outcome for this action ({})",
                     outcome.status.name()
                 );
                 Ok(Outcome {
                     status: Status::Skipped,
-                    reasons: vec![reason("repeated", says)],
+                    reasons: vec![reason("repeated", message)],
                     freed: Vec::new(),
                     freed_bytes: 0,
                     ..outcome
@@ -94,7 +94,7 @@ impl Executor {
         decision: &Decision,
         is_reserved: bool,
         disturbed: Option<&str>,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<Conclusion, Failure> {
         let parts = &self.parts;
         let Some(permit) = Permit::for_mode(parts.mode) else {
@@ -145,7 +145,7 @@ impl Executor {
         }
         if let Some(subject) = self.disturbed_subscription(decision, &seen).filter(|_| !is_exclusive) {
             drop((turn, access));
-            return Box::pin(self.attempt_action(origin, decision, is_reserved, Some(&subject), out)).await;
+            return Box::pin(self.attempt_action(origin, decision, is_reserved, Some(&subject), publisher)).await;
         }
         let mut decision = decision.clone();
         match &mut seen {
@@ -168,7 +168,7 @@ impl Executor {
                 return Ok(Conclusion::skipped(refusal.rule, refusal.says));
             }
             self.record_intent(&logged, &before, &seen, &confirmation).await?;
-            return self.mark_subscriber(&revalidated, &seen, before, out).await;
+            return self.mark_subscriber(&revalidated, &seen, before, publisher).await;
         }
         if let Some(orphan) = &revalidated.orphan {
             // `disk compact` may run on another host, which cannot read this audit log.
@@ -179,8 +179,8 @@ impl Executor {
         let bytes = budget_of(&decision, &revalidated);
         if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
             parts.activity.withdraw_action(records).await;
-            let says = "the action would exceed max_acts or max_bytes for its scan";
-            return Ok(Conclusion::skipped("caps", says));
+            let message = "the action would exceed max_acts or max_bytes for its scan";
+            return Ok(Conclusion::skipped("caps", message));
         }
         if !mutant!(SkipIntent)
             && let Err(e) = self.record_intent(&logged, &before, &seen, &confirmation).await
@@ -210,9 +210,9 @@ impl Executor {
     async fn conclude_covered(&self, decision: &Decision, seen: &Candidate) -> Result<Conclusion, Failure> {
         let state = state_of(decision, seen);
         self.record_intent(decision, &state, seen, &Confirmation::default()).await?;
-        let says = "another action on the topic has already freed these ledgers";
+        let message = "another action on the topic has already freed these ledgers";
         let (before, after) = (Some(state.clone()), Some(state));
-        Ok(Conclusion { status: Status::Done, before, after, ..Conclusion::skipped("together", says) })
+        Ok(Conclusion { status: Status::Done, before, after, ..Conclusion::skipped("together", message) })
     }
 
     async fn release_reservation(&self, decision: &Decision, bytes: u64) {

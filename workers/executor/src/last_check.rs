@@ -23,8 +23,8 @@ use crate::stop::TargetStop;
 /// The delays before a failed read of the store is repeated. They are short, because a subscriber may be locked out.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
 
-fn refusal(rule: &'static str, says: impl Into<String>) -> Skipped {
-    Skipped { rule, says: says.into(), alive: false }
+fn refusal(rule: &'static str, message: impl Into<String>) -> Skipped {
+    Skipped { rule, says: message.into(), alive: false }
 }
 
 async fn read_store<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -> F) -> Result<T, Skipped> {
@@ -34,10 +34,10 @@ async fn read_store<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -
             (Ok(value), _) => return Ok(value),
             (Err(Failure::Failed { class: Class::Transient, .. }), Some(delay)) => tokio::time::sleep(delay).await,
             (Err(e), _) => {
-                let says = format!(
+                let message = format!(
                     "cannot check the protections and the gate: {e}; run the action again when the store is back"
                 );
-                return Err(refusal("unknown", says));
+                return Err(refusal("unknown", message));
             }
         }
     }
@@ -143,11 +143,11 @@ impl ActionCheck {
             let (wake, now) = (self.facts.as_ref().map(|facts| &facts.wake), self.protections.clock.now_ms());
             for topic in topics {
                 if let Some(why) = forbids_preloading(topic, wake, policy, &self.protections.context(now)) {
-                    let says = format!(
+                    let message = format!(
                         "a broker could preload {} ({why}); retry while clients use the namespace",
                         topic.subject
                     );
-                    return Err(refusal(Skipped::PRELOAD, says));
+                    return Err(refusal(Skipped::PRELOAD, message));
                 }
             }
             if let Some(wake) = wake {

@@ -106,12 +106,13 @@ impl TopicFacts {
         context: &Context<'_>,
     ) -> Result<(), Skipped> {
         let effects = self.effects(topic, Some(decision), policy, context)?;
-        let says = describe_effects(&effects);
+        let message = describe_effects(&effects);
         if listed.is_some_and(|listed| !listed.covers(&effects, &TopicState::of_topic(topic).ledgers)) {
-            let says = format!("{says}, which the plan does not list; plan again, with --ask-brokers for ZooKeeper");
-            return Err(Skipped { rule: "changed", says, alive: false });
+            let message =
+                format!("{message}, which the plan does not list; plan again, with --ask-brokers for ZooKeeper");
+            return Err(Skipped { rule: "changed", says: message, alive: false });
         }
-        decision.reasons.extend((effects != LoadEffects::default()).then(|| effects.to_reason(says)));
+        decision.reasons.extend((effects != LoadEffects::default()).then(|| effects.to_reason(message)));
         check_load(decision, topic, &self.wake, self.own.as_ref(), policy, context.now_ms).map_err(|violation| {
             Skipped { rule: "check", says: format!("the action would violate an invariant: {violation}"), alive: false }
         })

@@ -22,7 +22,7 @@ impl Executor {
         decision: &Decision,
         seen: &Candidate,
         before: TopicState,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<Conclusion, Failure> {
         let (Candidate::Subscriber(log), Some(consume)) = (seen, &decision.consume) else {
             return Err(Failure::new(Class::Bug, "a mark decision must be about a subscriber"));
@@ -30,14 +30,14 @@ impl Executor {
         let own = consume.stale.iter().find(|stale| stale.subscription == consume.subscription);
         let progress = own.map(|stale| stale.progress.clone()).unwrap_or_default();
         let marked_ms = self.now_ms();
-        let says = decision.reasons.first().map(|reason| reason.says.clone()).unwrap_or_default();
+        let message = decision.reasons.first().map(|reason| reason.says.clone()).unwrap_or_default();
         let (bytes, at_stake) = estimate_loss(log, consume, &self.parts.policy, &self.context(decision));
         let notice = Notice {
             scan: decision.scan.id,
             target: self.parts.target.clone(),
             subject: decision.subject.clone(),
             announced: Announced::Marked,
-            says: format!("{says}; {at_stake}"),
+            says: format!("{message}; {at_stake}"),
             at_ms: marked_ms,
             not_before_ms: Some(marked_ms.saturating_add(consume.grace_s.saturating_mul(1000))),
             bytes,
@@ -48,14 +48,14 @@ impl Executor {
         let now = timestamp(self.now_ms());
         let event = Event::new(id.to_string(), &self.source, &self.parts.target, now, trace, notice)?;
         // The grace period must not start unless the notice was published.
-        if let Err(e) = out.emit(&event).await {
-            let says = format!("the grace period was not started, because the notice could not be sent: {e}");
-            return Ok(Conclusion { status: Status::Failed, ..Conclusion::skipped("notify", says) });
+        if let Err(e) = publisher.emit(&event).await {
+            let message = format!("the grace period was not started, because the notice could not be sent: {e}");
+            return Ok(Conclusion { status: Status::Failed, ..Conclusion::skipped("notify", message) });
         }
         self.parts.activity.mark(log, &consume.subscription, &progress, marked_ms).await?;
         Ok(Conclusion {
             status: Status::Done,
-            reasons: vec![reason("mark", says)],
+            reasons: vec![reason("mark", message)],
             after: Some(before.clone()),
             before: Some(before),
             unloaded: false,

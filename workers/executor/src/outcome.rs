@@ -19,12 +19,12 @@ impl Executor {
         decision: &Decision,
         mut conclusion: Conclusion,
         started_ms: i64,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<Outcome, Failure> {
         self.target_stop.save(decision, &mut conclusion).await?;
         let outcome = self.build_outcome(decision, conclusion, started_ms);
         self.record_outcome(decision, &outcome).await?;
-        self.publish_outcome(&outcome, out).await?;
+        self.publish_outcome(&outcome, publisher).await?;
         info!(
             subject = outcome.subject,
             status = outcome.status.name(),
@@ -37,8 +37,8 @@ impl Executor {
     }
 
     /// Publishes a recorded outcome and schedules the revisit that it requests. Idempotent.
-    pub(crate) async fn publish_outcome(&self, outcome: &Outcome, out: &Publisher) -> Result<(), Failure> {
-        self.emit_outcome(outcome, out).await?;
+    pub(crate) async fn publish_outcome(&self, outcome: &Outcome, publisher: &Publisher) -> Result<(), Failure> {
+        self.emit_outcome(outcome, publisher).await?;
         if let Some(due_ms) = outcome.revisit_ms.filter(|_| outcome.status != Status::Skipped) {
             let revisit = Revisit { target: self.parts.target.clone(), subject: outcome.subject.clone(), due_ms };
             self.parts.scans.revisit(&revisit).await?;
@@ -47,14 +47,14 @@ impl Executor {
     }
 
     /// Signs and publishes an outcome. The event id is deterministic, so a duplicate counts once.
-    async fn emit_outcome(&self, outcome: &Outcome, out: &Publisher) -> Result<(), Failure> {
+    async fn emit_outcome(&self, outcome: &Outcome, publisher: &Publisher) -> Result<(), Failure> {
         let parts = [outcome.decision.to_string(), outcome.scan.id.to_string(), outcome.started_ms.to_string()];
         let id = event_id("outcome", &[&parts[0], &parts[1], &parts[2], &outcome.executor]);
         let trace = telemetry::trace_of(&Span::current());
         let now = timestamp(self.now_ms());
         let mut event = Event::new(id.to_string(), &self.source, &self.parts.target, now, trace, outcome.clone())?;
         self.parts.signer.sign(&mut event).map_err(|e| Failure::new(Class::Bug, e))?;
-        out.emit(&event).await.map(|_| ())
+        publisher.emit(&event).await.map(|_| ())
     }
 
     fn build_outcome(&self, decision: &Decision, conclusion: Conclusion, started_ms: i64) -> Outcome {

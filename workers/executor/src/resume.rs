@@ -28,14 +28,14 @@ impl Executor {
     ///
     /// # Errors
     /// When the target or the bus cannot be reached. Verification is retried before the next decision and on restart.
-    pub async fn close_open_intents(&self, out: &Publisher) -> Result<usize, Failure> {
+    pub async fn close_open_intents(&self, publisher: &Publisher) -> Result<usize, Failure> {
         let open = self.intents.open_keys();
         for key in &open {
             if !self.intents.claim_if_open(key) {
                 continue;
             }
             let _claim = self.intents.guard(key);
-            self.close_open_intent(key, out).await?;
+            self.close_open_intent(key, publisher).await?;
         }
         Ok(open.len())
     }
@@ -60,12 +60,12 @@ impl Executor {
     }
 
     /// Derives the outcome of one interrupted action from the target's current metadata.
-    pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
+    pub(crate) async fn close_open_intent(&self, key: &str, publisher: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
         let Some(StoredIntent { decision, before, topic }) = self.read_open_intent(key).await? else {
             // The action's task was cancelled while its outcome was being written.
             let outcome = self.read_last_outcome(key).await?.ok_or_else(missing)?;
-            self.publish_outcome(&outcome, out).await?;
+            self.publish_outcome(&outcome, publisher).await?;
             self.intents.close(key);
             return Ok(outcome);
         };
@@ -76,16 +76,17 @@ impl Executor {
         let reads_wake = self.parts.inventory.loading().is_some_and(|loading| loading.address().is_some());
         let left_loaded = refusal.and(access.as_ref()).filter(|access| access.facts.is_awake).map(|_| LEFT_LOADED);
         if let Some((_, why)) = refusal.filter(|_| reads_wake) {
-            let says = format!("the result of the interrupted action is unknown: {}", why.says);
-            let mut conclusion = Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", says) };
-            conclusion.reasons.extend(left_loaded.map(|says| reason("call", says)));
-            return self.finish_action(&decision, conclusion, decision.decided_ms, out).await;
+            let message = format!("the result of the interrupted action is unknown: {}", why.says);
+            let mut conclusion =
+                Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", message) };
+            conclusion.reasons.extend(left_loaded.map(|message| reason("call", message)));
+            return self.finish_action(&decision, conclusion, decision.decided_ms, publisher).await;
         }
         let mut seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
         let status = status_after_restart(&decision, before.as_ref(), after.as_ref());
         let mut reasons = vec![reason("restart", VERIFIED_LATER)];
-        reasons.extend(left_loaded.map(|says| reason("call", says)));
+        reasons.extend(left_loaded.map(|message| reason("call", message)));
         if after.is_none() {
             reasons.push(reason("verify", GONE));
         }
@@ -131,6 +132,6 @@ impl Executor {
             reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
         let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage };
-        self.finish_action(&decision, conclusion, decision.decided_ms, out).await
+        self.finish_action(&decision, conclusion, decision.decided_ms, publisher).await
     }
 }

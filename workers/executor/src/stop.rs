@@ -105,12 +105,13 @@ impl Executor {
         }
         if !found.explained.is_empty() {
             let changes = describe(&found.explained);
-            let says = format!("{changes}; a client, another action or the broker's policies account for that");
-            reasons.push(reason("verify", says));
+            let message = format!("{changes}; a client, another action or the broker's policies account for that");
+            reasons.push(reason("verify", message));
         }
         if found.incomplete {
-            let says = "unplanned changes are unknown, because the ledgers, cursors or protections could not be read";
-            reasons.push(reason("verify", says));
+            let message =
+                "unplanned changes are unknown, because the ledgers, cursors or protections could not be read";
+            reasons.push(reason("verify", message));
         }
         reasons
     }

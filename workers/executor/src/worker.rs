@@ -38,7 +38,7 @@ impl Worker for Executor {
 
     /// Not ready while a scan is running or blocked by a safety limit. Its decisions stay in the queue until the limits
     /// have been checked or an operator has confirmed the scan.
-    fn ready<'a>(&'a self, out: &'a Publisher) -> BoxFuture<'a, bool> {
+    fn ready<'a>(&'a self, publisher: &'a Publisher) -> BoxFuture<'a, bool> {
         async move {
             if self.audit_log_failed.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_secs(5)).await;
@@ -47,7 +47,7 @@ impl Worker for Executor {
             // Do not rely on redelivery: another executor may get that decision and find nothing left to do.
             if self.intents.left_open.swap(false, Ordering::Relaxed)
                 && !mutant!(AbandonOpenIntent)
-                && let Err(e) = self.close_open_intents(out).await
+                && let Err(e) = self.close_open_intents(publisher).await
             {
                 warn!(error = %e, "cannot record the outcome of an interrupted action; retrying");
                 self.intents.left_open.store(true, Ordering::Relaxed);
@@ -61,7 +61,12 @@ impl Worker for Executor {
         .boxed()
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(
+        &'a self,
+        event: &'a Event,
+        body: Body,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::Decision(decision) = body else {
                 return Err(Failure::new(Class::Invalid, "an executor accepts only decisions"));
@@ -88,7 +93,7 @@ impl Worker for Executor {
                     // Skip it here: by the time of revalidation, the clock may have been set back.
                     None => {
                         let conclusion = Conclusion::skipped("expired", EXPIRED);
-                        return self.finish_action(&decision, conclusion, self.now_ms(), out).await.map(|_| ());
+                        return self.finish_action(&decision, conclusion, self.now_ms(), publisher).await.map(|_| ());
                     }
                     Some(IntentState::Claimed) => {
                         let why = format!("the decision on {} is being revalidated", decision.subject);
@@ -101,11 +106,11 @@ impl Worker for Executor {
             if let Some(why) = gate.as_ref().and_then(|gate| gate.closed())
                 && !mutant!(IgnoreClosedGate)
             {
-                self.finish_action(&decision, Conclusion::skipped("caps", why), self.now_ms(), out).await?;
+                self.finish_action(&decision, Conclusion::skipped("caps", why), self.now_ms(), publisher).await?;
                 return Ok(());
             }
             let origin = if event.source.starts_with(&source("decider", "")) { Origin::Decider } else { Origin::Plan };
-            self.execute_from(origin, &decision, out).await.map(|_| ())
+            self.execute_from(origin, &decision, publisher).await.map(|_| ())
         }
         .boxed()
     }

@@ -11,7 +11,7 @@ use trimtab_runtime::journal::{self, RecordKind, Tail};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use super::ingest::index_record;
+use super::ingest::{execute, index_record};
 use super::{AuditFile, AuditIndex, AuditUpdate, FollowedFile, Inner, index_failure};
 
 /// How often the whole audit log is verified again.
@@ -80,20 +80,17 @@ impl AuditIndex {
     /// # Errors
     /// When the directory cannot be read or the index cannot be written.
     pub(crate) fn catch_up(&self) -> Result<bool, Failure> {
-        let paths = match journal::list_files(&self.folder) {
+        let paths = match journal::list_files(&self.directory) {
             Ok(paths) => paths,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(false),
-            Err(e) => return Err(index_failure(format!("{}: {e}", self.folder.display()))),
+            Err(e) => return Err(index_failure(format!("{}: {e}", self.directory.display()))),
         };
         let mut more = false;
         for path in paths {
             let mut inner = self.inner.lock();
             if !inner.files.contains_key(&path) {
                 let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
-                inner
-                    .db
-                    .execute("INSERT OR IGNORE INTO files (path) VALUES (?1)", [path.to_string_lossy()])
-                    .map_err(index_failure)?;
+                execute(&inner.db, "INSERT OR IGNORE INTO files (path) VALUES (?1)", [path.to_string_lossy()])?;
                 let id = inner.db.last_insert_rowid();
                 self.states.lock().insert(path.clone(), AuditFile { name, ..AuditFile::default() });
                 inner.files.insert(path.clone(), FollowedFile { id, tail: Tail::new(&path), read_to_end: None });

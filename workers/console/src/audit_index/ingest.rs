@@ -64,7 +64,7 @@ impl super::AuditIndex {
     }
 }
 
-fn execute(db: &Connection, sql: &str, values: impl Params) -> Result<usize, Failure> {
+pub(super) fn execute(db: &Connection, sql: &str, values: impl Params) -> Result<usize, Failure> {
     db.prepare_cached(sql).and_then(|mut statement| statement.execute(values)).map_err(index_failure)
 }
 
@@ -134,4 +134,37 @@ fn insert_recovery(db: &Connection, at_ms: i64, recovery: RecoveryView<'_>) -> R
         why.unwrap_or_default()
     ];
     execute(db, "INSERT OR REPLACE INTO recoveries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)", row)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::audit_index::queries::read_outcomes;
+
+    #[test]
+    fn outcome_without_bytes_has_an_unknown_size() {
+        let db = Connection::open_in_memory().unwrap();
+        db.execute_batch(TABLES).unwrap();
+        let add = |kind, id: &str, body| {
+            let (subject, trace_id) = Default::default();
+            let record = Record { seq: 0, at_ms: 5, kind, id: id.to_owned(), subject, trace_id, body };
+            let action = index_record(&db, 0, &record, None).unwrap()?;
+            Some((action.begun_ms, action.predicted_bytes, action.has_size.then_some(action.bytes)))
+        };
+        let outcome = |id: &str, bytes: Option<i64>| {
+            json!({
+                "decision": id, "scan": { "id": "s" }, "status": "done", "started_ms": 1, "freed_bytes": bytes,
+            })
+        };
+        let intent = json!({ "decision": { "id": "a", "scan": { "id": "s" }, "bytes": 9 } });
+        assert_eq!(add(RecordKind::Intent, "a", intent), Some((5, 9, Some(0))));
+        assert_eq!(add(RecordKind::Outcome, "a", outcome("a", Some(7))), Some((5, 9, Some(7))));
+        assert_eq!(add(RecordKind::Outcome, "a", outcome("a", Some(7))), None);
+        assert_eq!(add(RecordKind::Outcome, "b", outcome("b", None)), Some((1, 0, None)));
+        assert_eq!(add(RecordKind::Recovery, "c", json!({})), None);
+        let sums = read_outcomes(&db, "s").unwrap();
+        assert_eq!((sums.statuses, sums.bytes), ([("done".to_owned(), 2)].into(), 7));
+    }
 }

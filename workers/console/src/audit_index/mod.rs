@@ -110,7 +110,7 @@ pub(crate) struct Recovery {
     pub(crate) host: String,
     pub(crate) log_dir: String,
     /// The partition's directory; empty for the log directory itself.
-    pub(crate) folder: String,
+    pub(crate) partition: String,
     pub(crate) state: String,
     /// Segments verified.
     pub(crate) segments: u64,
@@ -137,7 +137,7 @@ pub(crate) struct AuditUpdate {
     /// The number of earlier changes that were omitted.
     pub(crate) missed: u64,
     /// The current outcomes of the affected scans.
-    pub(crate) came: BTreeMap<String, ScanOutcomes>,
+    pub(crate) outcomes: BTreeMap<String, ScanOutcomes>,
     /// An approval was indexed.
     pub(crate) has_approval: bool,
     /// The server-sent events for each target.
@@ -163,7 +163,7 @@ struct Inner {
 /// The index of the audit log.
 pub(crate) struct AuditIndex {
     /// The directory of the audit log.
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     clock: Clock,
     inner: Mutex<Inner>,
     /// Allows one full verification at a time.
@@ -184,31 +184,6 @@ fn index_failure(e: impl std::fmt::Display) -> Failure {
 }
 
 impl AuditIndex {
-    /// Creates an empty index at `path` for the audit log in `folder`.
-    ///
-    /// # Errors
-    /// When the index cannot be created.
-    pub(crate) fn open(path: &Path, folder: PathBuf, clock: Clock) -> Result<AuditIndex, Failure> {
-        let _ = std::fs::remove_file(path);
-        let db = Connection::open(path).map_err(index_failure)?;
-        db.execute_batch(TABLES).map_err(index_failure)?;
-        let inner = Mutex::new(Inner { db, files: BTreeMap::new() });
-        let live = broadcast::channel(MAX_LAG).0;
-        let (states, checking, changes) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
-        Ok(AuditIndex {
-            folder,
-            clock,
-            inner,
-            checking,
-            states,
-            changes,
-            newest: Mutex::default(),
-            #[cfg(feature = "nats")]
-            recovery_feed: std::sync::OnceLock::new(),
-            live,
-        })
-    }
-
     /// Creates an index in `directory`, and keeps it current and verified until `stop` is cancelled.
     ///
     /// # Errors
@@ -220,7 +195,22 @@ impl AuditIndex {
         stop: &CancellationToken,
     ) -> Result<Arc<AuditIndex>, Failure> {
         std::fs::create_dir_all(directory).map_err(|e| index_failure(format!("{}: {e}", directory.display())))?;
-        let index = Arc::new(AuditIndex::open(&directory.join("record.index"), audit, clock)?);
+        let path = directory.join("record.index");
+        let _ = std::fs::remove_file(&path);
+        let db = Connection::open(path).map_err(index_failure)?;
+        db.execute_batch(TABLES).map_err(index_failure)?;
+        let index = Arc::new(AuditIndex {
+            directory: audit,
+            clock,
+            inner: Mutex::new(Inner { db, files: BTreeMap::new() }),
+            checking: Mutex::default(),
+            states: Mutex::default(),
+            changes: AtomicU64::new(0),
+            newest: Mutex::default(),
+            #[cfg(feature = "nats")]
+            recovery_feed: std::sync::OnceLock::new(),
+            live: broadcast::channel(MAX_LAG).0,
+        });
         tokio::spawn(index.clone().follow(stop.clone()).boxed());
         tokio::spawn(index.clone().verify_periodically(stop.clone()).boxed());
         Ok(index)
@@ -232,15 +222,16 @@ impl AuditIndex {
             return Ok(());
         }
         self.changes.fetch_add(1, Ordering::Release);
-        let mut came = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         for act in &acts {
-            if !came.contains_key(&act.scan) {
-                came.insert(act.scan.clone(), read_outcomes(db, &act.scan)?);
+            if !outcomes.contains_key(&act.scan) {
+                outcomes.insert(act.scan.clone(), read_outcomes(db, &act.scan)?);
             }
         }
         let missed = acts.len().saturating_sub(MAX_UPDATE_ACTIONS);
         acts.drain(..missed);
-        let _ = self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, came, ..AuditUpdate::default() }));
+        let _ =
+            self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, outcomes, ..AuditUpdate::default() }));
         Ok(())
     }
 
@@ -249,13 +240,13 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn publish_scan_change(&self, scan: &str) -> Result<(), Failure> {
-        let came = BTreeMap::from([(scan.to_owned(), self.outcomes(scan)?)]);
-        let _ = self.live.send(Arc::new(AuditUpdate { came, ..AuditUpdate::default() }));
+        let outcomes = BTreeMap::from([(scan.to_owned(), self.outcomes(scan)?)]);
+        let _ = self.live.send(Arc::new(AuditUpdate { outcomes, ..AuditUpdate::default() }));
         Ok(())
     }
 
     /// Subscribes to future updates.
-    pub(crate) fn watch(&self) -> broadcast::Receiver<Arc<AuditUpdate>> {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<AuditUpdate>> {
         self.live.subscribe()
     }
 

@@ -76,18 +76,14 @@ impl AuditIndex {
         what: &str,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        self.load_records(
-            &format!(
-                "SELECT id FROM (
+        let sql = format!(
+            "SELECT id FROM (
                 SELECT id, at_ms FROM records WHERE subject = ?1 AND {IS_SHOWN}
                 UNION SELECT id, at_ms FROM records WHERE ref = ?1 AND {IS_SHOWN}
                 UNION SELECT id, at_ms FROM records WHERE trace = ?1 AND trace <> '' AND {IS_SHOWN}
              ) ORDER BY at_ms DESC, id DESC LIMIT ?2"
-            ),
-            filter,
-            what,
-            limit,
-        )
+        );
+        self.load_records(&sql, filter, what, limit)
     }
 
     /// The last `limit` records of a kind.
@@ -100,12 +96,9 @@ impl AuditIndex {
         kind: RecordKind,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        self.load_records(
-            &format!("SELECT id FROM records WHERE kind = ?1 AND {IS_SHOWN} ORDER BY at_ms DESC, id DESC LIMIT ?2"),
-            filter,
-            &kind_name(kind),
-            limit,
-        )
+        let sql =
+            format!("SELECT id FROM records WHERE kind = ?1 AND {IS_SHOWN} ORDER BY at_ms DESC, id DESC LIMIT ?2");
+        self.load_records(&sql, filter, &kind_name(kind), limit)
     }
 
     fn load_records(
@@ -157,27 +150,19 @@ impl AuditIndex {
     /// When the index cannot be read.
     pub(crate) fn recoveries(&self, limit: usize) -> Result<Vec<Recovery>, Failure> {
         let inner = self.inner.lock();
-        let mut query = inner
-            .db
-            .prepare_cached(
-                "SELECT max(at_ms), run, host, log_dir, '', '', 0, 0, '' FROM recoveries GROUP BY host, log_dir, run ORDER BY 1 DESC LIMIT ?1",
-            )
-            .map_err(index_failure)?;
+        let sql = "SELECT max(at_ms), run, host, log_dir, '', '', 0, 0, '' FROM recoveries GROUP BY host, log_dir, run ORDER BY 1 DESC LIMIT ?1";
+        let mut query = inner.db.prepare_cached(sql).map_err(index_failure)?;
         let rows = query.query_map([limit as i64], read_recovery).map_err(index_failure)?;
         let mut all: Vec<Recovery> = rows.collect::<Result<_, _>>().map_err(index_failure)?;
-        let mut parts = inner
-            .db
-            .prepare_cached(
-                "SELECT at_ms, run, host, log_dir, folder, state, segments, cut_bytes, why FROM recoveries \
-                 WHERE host = ?1 AND log_dir = ?2 AND run = ?3",
-            )
-            .map_err(index_failure)?;
+        let sql = "SELECT at_ms, run, host, log_dir, folder, state, segments, cut_bytes, why FROM recoveries \
+                 WHERE host = ?1 AND log_dir = ?2 AND run = ?3";
+        let mut parts = inner.db.prepare_cached(sql).map_err(index_failure)?;
         for dir in &mut all {
             let rows =
                 parts.query_map(params![dir.host, dir.log_dir, dir.run], read_recovery).map_err(index_failure)?;
             for part in rows {
                 let part = part.map_err(index_failure)?;
-                if part.folder.is_empty() {
+                if part.partition.is_empty() {
                     (dir.state, dir.segments, dir.cut_bytes, dir.why) =
                         (part.state, part.segments, part.cut_bytes, part.why);
                 } else {
@@ -193,13 +178,13 @@ pub(super) fn read_outcomes(db: &Connection, scan: &str) -> Result<ScanOutcomes,
     let sql = "SELECT status, acts, bytes FROM came WHERE scan = ?1 AND acts > 0";
     let mut query = db.prepare_cached(sql).map_err(index_failure)?;
     let mut rows = query.query([scan]).map_err(index_failure)?;
-    let mut came = ScanOutcomes::default();
+    let mut outcomes = ScanOutcomes::default();
     while let Some(row) = rows.next().map_err(index_failure)? {
         let acts = u64::try_from(row.get::<_, i64>(1).map_err(index_failure)?).unwrap_or(0);
-        came.statuses.insert(row.get(0).map_err(index_failure)?, acts);
-        came.bytes = came.bytes.saturating_add(row.get(2).map_err(index_failure)?);
+        outcomes.statuses.insert(row.get(0).map_err(index_failure)?, acts);
+        outcomes.bytes = outcomes.bytes.saturating_add(row.get(2).map_err(index_failure)?);
     }
-    Ok(came)
+    Ok(outcomes)
 }
 
 pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, \
@@ -235,7 +220,7 @@ fn read_recovery(row: &rusqlite::Row<'_>) -> rusqlite::Result<Recovery> {
         run: row.get(1)?,
         host: row.get(2)?,
         log_dir: row.get(3)?,
-        folder: row.get(4)?,
+        partition: row.get(4)?,
         state: row.get(5)?,
         segments: number(row.get(6)?),
         cut_bytes: row.get::<_, Option<i64>>(7)?.map(number),

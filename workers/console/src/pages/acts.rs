@@ -1,26 +1,19 @@
 //! Running and finished actions.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::{
-    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag,
-    timeline_url,
+    Caller, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag, timeline_url,
 };
 use crate::PAGE_SIZE;
-use crate::access::User;
 use crate::api::ActsQuery;
 use crate::audit_index::Action;
 use crate::views::ApprovedView;
 
-pub(crate) async fn acts(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<ActsPage>,
-) -> PageResult {
+pub(crate) async fn acts(Caller(console, user): Caller, Query(query): Query<ActsPage>) -> PageResult {
     let base = console.base();
     let before = ActsQuery { before: query.before.clone() }.before()?;
     let found = console.acts(before).await?;
@@ -84,7 +77,8 @@ pub(crate) fn act_row(base: &str, act: &Action) -> Markup {
             td data-label="Status" { (tag(&act.status)) }
             td data-label="Action" { (act.verdict) }
             td class="n" data-label="Freed" {
-                @if act.status == "under way" {
+                @if !act.has_size { "unknown size" }
+                @else if act.status == "under way" {
                     span class="quiet" { (resource_size(&act.subject, act.predicted_bytes)) " expected" }
                 } @else { (resource_size(&act.subject, act.bytes)) }
             }

@@ -1,16 +1,15 @@
 //! The summary that a user reviews before approving a plan.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::plan::{left_out_cause, side_effects};
 use super::plan_file::file_section;
 use super::storage::storage_figures;
-use super::{ConsoleState, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag};
+use super::{Caller, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag, totals};
 use crate::access::{Grade, User};
-use crate::approve::{Obstacles, totals};
+use crate::approve::Obstacles;
 use crate::plan_index::{Item, SelectedItems, Selection};
 use crate::planner::Review;
 use crate::{Console, HttpError};
@@ -20,11 +19,7 @@ const MAX_LISTED: usize = 100;
 /// The maximum number of items per group in the confirmation dialog.
 const MAX_IN_DIALOG: usize = 8;
 
-pub(crate) async fn approve(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(_): Query<EmptyQuery>,
-) -> PageResult {
+pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<EmptyQuery>) -> PageResult {
     let base = console.base();
     let runner = console.plan_runner.clone();
     let review = console.blocking(move || runner.review(MAX_LISTED)).await?.ok_or_else(HttpError::no_plan)?;
@@ -131,11 +126,11 @@ fn other_exclusions(console: &Console, user: &User, review: &Review) -> Markup {
 /// The text of the confirmation dialog, which names as many items as fit.
 fn confirmation_text(selection: &Selection, named: &SelectedItems, terms: Terms) -> String {
     let (acts, ledgers, freed) = totals(selection.proposed);
-    let mut says = format!("Execute {} to free {}", count(acts, "action", "actions"), terms.amount(ledgers, freed));
+    let mut message = format!("Execute {} to free {}", count(acts, "action", "actions"), terms.amount(ledgers, freed));
     if selection.marks > 0 {
-        says += &format!(", and mark {}", terms.count_stale(selection.marks));
+        message += &format!(", and mark {}", terms.count_stale(selection.marks));
     }
-    says += "?\n";
+    message += "?\n";
     for (what, items, all) in [
         ("Actions", &named.acts, acts),
         ("Marked", &named.marks, selection.marks),
@@ -143,10 +138,10 @@ fn confirmation_text(selection: &Selection, named: &SelectedItems, terms: Terms)
     ] {
         let some: Vec<&str> = items.iter().take(MAX_IN_DIALOG).map(|item| item.subject.as_str()).collect();
         if !some.is_empty() {
-            says += &format!("\n{what}: {}{}", some.join(", "), and_more(some.len(), all));
+            message += &format!("\n{what}: {}{}", some.join(", "), and_more(some.len(), all));
         }
     }
-    says
+    message
 }
 
 fn and_more(shown: usize, all: u64) -> String {

@@ -1,17 +1,11 @@
 //! Dead letters: events that a worker could not process.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::html;
 
-use super::{ConsoleState, FlashQuery, PageResult, format_time};
-use crate::access::User;
+use super::{Caller, FlashQuery, PageResult, format_time};
 
-pub(crate) async fn dead(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<FlashQuery>,
-) -> PageResult {
+pub(crate) async fn dead(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
     let letters = console.letters().await?;
     let question = "Discard this dead letter permanently? The next scan evaluates its resource again.";
     let body = html! {

@@ -5,16 +5,14 @@ mod bookie;
 mod chart;
 mod tables;
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use serde::Deserialize;
 use trimtab_events::{DiskCause, DiskSource};
 use trimtab_runtime::clock::ago;
 
-use super::{ConsoleState, PageResult, count, format_bytes};
+use super::{Caller, PageResult, count, format_bytes};
 use crate::HttpError;
-use crate::access::User;
 use crate::views::{BookieDiskView, ClusterDisksView, DisksView};
 
 /// The query parameters of the page.
@@ -25,11 +23,7 @@ pub(crate) struct DisksQuery {
     bookie: Option<String>,
 }
 
-pub(crate) async fn disks(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<DisksQuery>,
-) -> PageResult {
+pub(crate) async fn disks(Caller(console, user): Caller, Query(query): Query<DisksQuery>) -> PageResult {
     let base = console.base();
     let (view, now_ms) = (console.disks().await, console.parts.clock.now_ms());
     if let Some(id) = query.bookie {

@@ -1,21 +1,16 @@
 //! One plan item with its reasons and evidence.
 
-use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use maud::html;
 
 use super::plan::list_url;
-use super::{ConsoleState, PageResult, format_time, protect_form, reasons, tag, timeline_url};
+use super::{Caller, PageResult, format_time, protect_form, reasons, tag, timeline_url};
 use crate::HttpError;
-use crate::access::{Grade, User};
+use crate::access::Grade;
 use crate::api::ListQuery;
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn item(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Path(id): Path<i64>,
-) -> PageResult {
+pub(crate) async fn item(Caller(console, user): Caller, Path(id): Path<i64>) -> PageResult {
     let base = console.base();
     let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
     let now_ms = index.head.now_ms;

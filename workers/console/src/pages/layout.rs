@@ -74,7 +74,7 @@ impl Site {
                         }
                     }
                     main id="main" {
-                        @if let Some(says) = flash_message(flash) { p class="note good" role="status" { (says) } }
+                        @if let Some(message) = flash_message(flash) { p class="note good" role="status" { (message) } }
                         (body)
                     }
                     footer { "trimtab " (env!("CARGO_PKG_VERSION")) }

@@ -1,20 +1,14 @@
 //! The safety limits, and recent scans and approved plans.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
-use super::{ConsoleState, FlashQuery, PageResult, count, format_bytes, format_time, signed, tag, timeline_url};
+use super::{Caller, FlashQuery, PageResult, count, format_bytes, format_time, signed, tag, timeline_url, totals};
 use crate::Console;
 use crate::access::User;
-use crate::approve::totals;
 use crate::views::ScanView;
 
-pub(crate) async fn limits(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<FlashQuery>,
-) -> PageResult {
+pub(crate) async fn limits(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
     let limits = console.limits().await?;
     let body = html! {
         h1 { "Safety limits" }

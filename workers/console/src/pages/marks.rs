@@ -1,21 +1,16 @@
 //! Stale subscribers in their grace period, and protections.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
 use super::holds::unsecured_section;
-use super::{ConsoleState, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
+use super::{Caller, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
 use crate::Console;
 use crate::access::{Grade, User};
 use crate::views::{MarkView, ProtectionView};
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn marks(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<FlashQuery>,
-) -> PageResult {
+pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
     let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);

@@ -18,20 +18,18 @@ mod storage;
 mod targets;
 mod timeline;
 
-use std::sync::Arc;
-
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use trimtab_events::Proposed;
 use trimtab_policy::internal::load::advice::Advice;
 
 use super::access::{Grade, User};
 use super::outcome_feed::FeedStatus;
-use super::site::Site;
+use super::planner::PlanningState;
+use super::site::{Caller, Site};
 use super::terms::{Terms, count};
-use super::views::PlanningView;
 use super::{Console, HttpError};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::values::show_bytes;
@@ -52,7 +50,6 @@ pub(super) use targets::targets;
 pub(super) use timeline::timeline;
 
 type PageResult = Result<Markup, HttpError>;
-type ConsoleState = State<Arc<Console>>;
 
 impl Console {
     /// The audit log's status and a button to verify it.
@@ -89,7 +86,7 @@ pub(super) fn error_page(site: &Site, user: Option<&User>, error: &HttpError) ->
     let reason = error.status.canonical_reason().unwrap_or("Error");
     let body = html! {
         h1 { (reason) }
-        p class="note bad" role="alert" { (error.says) }
+        p class="note bad" role="alert" { (error.message) }
         p { a href={ (site.base) "/" } { "Back to the overview" } }
     };
     (error.status, site.page(user, "", reason, None, body)).into_response()
@@ -102,6 +99,11 @@ fn resource_size(subject: &str, n: i64) -> String {
 
 fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
+}
+
+/// The numbers of actions, ledgers and bytes, for display.
+fn totals(proposed: Proposed) -> (u64, u64, i64) {
+    (proposed.acts, proposed.ledgers, signed(proposed.bytes))
 }
 
 fn format_bytes(n: u64) -> String {
@@ -146,16 +148,16 @@ fn tag(status: &str) -> Markup {
     html! { span class=(class) { (status_label(status)) } }
 }
 
-fn planning_note(console: &Console, user: &User, looking: &PlanningView) -> Markup {
+fn planning_note(console: &Console, user: &User, planning: &PlanningState) -> Markup {
     html! {
-        @if let Some(since) = looking.since_ms {
+        @if let Some(since) = planning.since_ms {
             p class="note" role="status" {
-                "Planning since " (format_time(since)) ": " (count(looking.items, "item", "items")) " so far. "
+                "Planning since " (format_time(since)) ": " (count(planning.items, "item", "items")) " so far. "
                 "The scan stays within the cluster's metadata rate limit."
             }
         }
-        @if let Some(why) = &looking.failed { p class="note bad" role="alert" { "Planning failed: " (why) } }
-        @if looking.can_look && looking.since_ms.is_none() {
+        @if let Some(why) = &planning.failed { p class="note bad" role="alert" { "Planning failed: " (why) } }
+        @if planning.can_plan && planning.since_ms.is_none() {
             (console.button(user, "/look", &[], "Refresh plan", None))
         }
     }
@@ -179,7 +181,7 @@ pub(super) fn audit_log_status(console: &Console) -> Markup {
             p class="quiet small" {
                 "Audit log: " (count(records, "record", "records")) " in "
                 (count(files.len() as u64, "file", "files")) " in "
-                code { (console.audit_index.folder.display()) }
+                code { (console.audit_index.directory.display()) }
                 @match checked_ms {
                     Some(at) => { ", verified intact at " (format_time(at)) "." }
                     None => ", verification in progress.",
@@ -189,9 +191,9 @@ pub(super) fn audit_log_status(console: &Console) -> Markup {
     }
 }
 
-fn feed_warnings(hearing: Option<&FeedStatus>) -> Markup {
+fn feed_warnings(feed: Option<&FeedStatus>) -> Markup {
     html! {
-        @if let Some(FeedStatus { until_ms, failed, unsigned, missed }) = hearing {
+        @if let Some(FeedStatus { until_ms, failed, unsigned, missed }) = feed {
             @if let Some(why) = failed {
                 p class="note warn" role="alert" {
                     "Outcomes from remote executors are unavailable"

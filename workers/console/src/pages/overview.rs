@@ -1,32 +1,26 @@
 //! The overview: reclaimable storage and recent actions.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::acts::acts_table;
 use super::storage::storage_figures;
 use super::{
-    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed,
-    status_label, timeline_url,
+    Caller, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed, status_label,
+    timeline_url,
 };
-use crate::access::User;
 use crate::api::ListQuery;
 use crate::plan_index::Totals;
 use crate::treemap::{Area, squarified};
-use crate::views::{OVERVIEW_ACTIONS, PlanView, Status};
+use crate::views::{OVERVIEW_ACTIONS, Overview, PlanView};
 
-pub(crate) async fn overview(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<ListQuery>,
-) -> PageResult {
+pub(crate) async fn overview(Caller(console, user): Caller, Query(query): Query<ListQuery>) -> PageResult {
     let base = console.base();
     // Read before the plan, so that a page without the plan always waits for it.
     let awaits_plan = console.plan_runner.can_plan() && !console.plan_runner.first_run.is_cancelled();
     let plan = console.plan_runner.latest();
-    let Status { looking: planning, hearing, scan, attention, acts, .. } = console.status().await?;
+    let Overview { planning, feed, scan, attention, acts, .. } = console.status().await?;
     let terms = console.terms;
     let body = html! {
         div class="row spread" { h1 { "Reclaimable storage" } (planning_note(&console, &user, &planning)) }
@@ -62,7 +56,7 @@ pub(crate) async fn overview(
         @match &plan {
             Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), &Vec::from_iter(plan.reported()), terms))),
             None if awaits_plan || planning.since_ms.is_some() => p class="card" data-awaits-plan[awaits_plan] { "The first plan is being created." },
-            None if planning.can_look => p class="card" { "There is no plan yet." },
+            None if planning.can_plan => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
         }
         section class="card" {
@@ -76,7 +70,7 @@ pub(crate) async fn overview(
                 @if let Some([read, all]) = scan.shards { ", " (read) " of " (all) " shards read" } "."
             }
         }
-        (feed_warnings(hearing.as_ref()))
+        (feed_warnings(feed.as_ref()))
         (console.audit_log_section(&user, "/"))
     };
     Ok(console.site.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
@@ -203,13 +197,13 @@ fn bars(base: &str, sums: &[Totals], filter: &str, measure: Measure, terms: Term
     }
 }
 
-/// Shortens a namespace to at most `room` characters. The tenant is dropped first, because neighbours share it.
-fn shortened(name: &str, room: usize) -> String {
+/// Shortens a namespace to at most `capacity` characters. The tenant is dropped first, because neighbours share it.
+fn shortened(name: &str, capacity: usize) -> String {
     let own = name.rsplit('/').next().unwrap_or(name);
-    match [name, own].into_iter().find(|text| text.chars().count() <= room) {
+    match [name, own].into_iter().find(|text| text.chars().count() <= capacity) {
         Some(whole) => whole.to_owned(),
-        None if room < 4 => String::new(),
-        None => own.chars().take(room - 1).chain(['…']).collect(),
+        None if capacity < 4 => String::new(),
+        None => own.chars().take(capacity - 1).chain(['…']).collect(),
     }
 }
 
@@ -224,23 +218,23 @@ fn treemap(base: &str, sums: &[Totals], terms: Terms) -> Markup {
     let sizes: Vec<f64> = shown.iter().map(|sum| sum.bytes as f64).collect();
     let areas = squarified(&sizes, Area { x: 0.0, y: 0.0, width: WIDTH, height: HEIGHT });
     // The number of characters of this width that fit.
-    let room = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
+    let capacity = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
     html! {
         svg class="treemap wide" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="group"
             aria-label=(format!("Reclaimable bytes by {}", terms.group().to_lowercase())) {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
                 @let size = terms.size(sum.bytes);
-                @let says = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
+                @let message = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
                 a href=(format!("{base}/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
-                    title { (says) }
+                    title { (message) }
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
                         width=(format!("{:.1}", area.width)) height=(format!("{:.1}", area.height)) {}
                     @if area.height > 26.0 {
                         text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) {
-                            (shortened(&sum.name, room(area, 8.6)))
+                            (shortened(&sum.name, capacity(area, 8.6)))
                         }
                     }
-                    @if area.height > 46.0 && size.len() <= room(area, 7.4) {
+                    @if area.height > 46.0 && size.len() <= capacity(area, 7.4) {
                         text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) {
                             (size)
                         }
@@ -302,7 +296,7 @@ mod tests {
 
     #[test]
     fn shortened_name_drops_the_tenant_first() {
-        let names = [11, 10, 5, 3].map(|room| super::shortened("acme/bücher", room));
+        let names = [11, 10, 5, 3].map(|capacity| super::shortened("acme/bücher", capacity));
         assert_eq!(names, ["acme/bücher", "bücher", "büch…", ""]);
     }
 }

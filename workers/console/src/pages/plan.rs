@@ -1,11 +1,10 @@
 //! The plan's item list.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
-use super::{ConsoleState, PageResult, Terms, count, percent_encode, planning_note, tag};
-use crate::access::{Grade, User};
+use super::{Caller, PageResult, Terms, count, percent_encode, planning_note, tag};
+use crate::access::Grade;
 use crate::api::ListQuery;
 use crate::plan_index::Item;
 
@@ -27,17 +26,13 @@ pub(super) fn list_url(base: &str, query: &ListQuery, place: Option<(&str, &str)
     if parts.is_empty() { format!("{base}/plan") } else { format!("{base}/plan?{}", parts.join("&")) }
 }
 
-pub(crate) async fn plan(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<ListQuery>,
-) -> PageResult {
+pub(crate) async fn plan(Caller(console, user): Caller, Query(query): Query<ListQuery>) -> PageResult {
     let base = console.base();
     let Some(index) = console.plan_runner.latest() else {
         let body = html! {
             h1 { "Plan" }
             p class="card" { "There is no plan yet." }
-            (planning_note(&console, &user, &console.planning_view()))
+            (planning_note(&console, &user, &console.plan_runner.state()))
         };
         return Ok(console.site.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body));
     };
@@ -151,8 +146,8 @@ pub(super) fn left_out_cause(excluded: Option<&str>) -> Markup {
     html! { @if let Some(name) = excluded { div class="quiet small" { "Would affect the excluded " (name) } } }
 }
 
-pub(super) fn side_effects(says: Option<&str>) -> Markup {
-    html! { @if let Some(says) = says { div { span class="tag warn" { "side effects" } " " (says) } } }
+pub(super) fn side_effects(message: Option<&str>) -> Markup {
+    html! { @if let Some(message) = message { div { span class="tag warn" { "side effects" } " " (message) } } }
 }
 
 fn item_row(base: &str, item: &Item, selectable: bool, terms: Terms) -> Markup {

@@ -4,14 +4,14 @@ use std::fs::File;
 use std::io::Read;
 
 use axum::body::Body;
-use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::extract::Query;
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use serde::Deserialize;
 use trimtab_scanner::plan::exceeded_limit;
 
-use super::ConsoleState;
+use super::Caller;
 use crate::files::io_failure;
 use crate::planner::Review;
 use crate::{Console, HttpError};
@@ -59,14 +59,14 @@ pub(crate) struct FileQuery {
 
 /// Sends the plan file, if the selection is still the one that the user reviewed.
 pub(crate) async fn download(
-    State(console): ConsoleState,
+    Caller(console, _): Caller,
     Query(query): Query<FileQuery>,
 ) -> Result<Response, HttpError> {
     let runner = console.plan_runner.clone();
     let review = console.blocking(move || runner.review(0)).await?.ok_or_else(HttpError::no_plan)?;
     if review.selection.digest != query.digest {
         let why = "the plan or its excluded items changed after you reviewed it; review it again";
-        return Err(HttpError::new(StatusCode::CONFLICT, why));
+        return Err(HttpError::conflict(why));
     }
     let path = review.file?;
     let attachment = format!("attachment; filename=\"{}\"", path.file_name().unwrap_or_default().display());

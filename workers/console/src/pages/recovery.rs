@@ -1,20 +1,14 @@
 //! Recoveries of Kafka log directories.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
-use super::{ConsoleState, EmptyQuery, PageResult, count, format_bytes, format_time, tag, timeline_url};
-use crate::access::User;
+use super::{Caller, EmptyQuery, PageResult, count, format_bytes, format_time, tag, timeline_url};
 use crate::views::{ProgressView, RecoveryView};
 use trimtab_recovery_worker::LogDirProgress;
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn recovery(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(_): Query<EmptyQuery>,
-) -> PageResult {
+pub(crate) async fn recovery(Caller(console, user): Caller, Query(_): Query<EmptyQuery>) -> PageResult {
     let base = console.base();
     let dirs = console.recoveries().await?;
     let body = html! {
@@ -79,14 +73,14 @@ fn format_seconds(seconds: u64) -> String {
 }
 
 fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
-    let LogDirProgress { finisher, check, phase, bytes: [read, all], segments, partitions, .. } = &progress.stand;
+    let LogDirProgress { finisher, check, phase, bytes: [read, all], segments, partitions, .. } = &progress.counters;
     let width = if *all == 0 { 0.0 } else { 1000.0 * *read as f64 / *all as f64 };
     html! {
         section class="card" {
             div class="row spread" {
                 h2 { (tag(&dir.state)) " " (dir.log_dir) }
                 span class="quiet small" {
-                    (dir.host) ", " (finisher) ", since " (format_time(progress.stand.started_ms))
+                    (dir.host) ", " (finisher) ", since " (format_time(progress.counters.started_ms))
                 }
             }
             @if let Some(silent) = progress.silent_s {
@@ -105,17 +99,17 @@ fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
                 dt { "Read" }
                 dd {
                     (format_bytes(*read)) " of " (format_bytes(*all)) ", "
-                    (format_bytes(progress.stand.bytes_per_second)) "/s"
+                    (format_bytes(progress.counters.bytes_per_second)) "/s"
                 }
                 dt { "Segments" } dd { (segments[0]) " of " (segments[1]) }
                 dt { "Partitions" } dd { (partitions[0]) " of " (partitions[1]) }
                 @if progress.silent_s.is_none() {
                     dt { "Time remaining" }
-                    dd { (progress.stand.seconds_left.map_or_else(|| "not known yet".to_owned(), format_seconds)) }
+                    dd { (progress.counters.seconds_left.map_or_else(|| "not known yet".to_owned(), format_seconds)) }
                 }
-                @if progress.stand.failed > 0 {
+                @if progress.counters.failed > 0 {
                     dt { "Not recovered" }
-                    dd { (count(progress.stand.failed, "partition", "partitions")) ": failed or refused" }
+                    dd { (count(progress.counters.failed, "partition", "partitions")) ": failed or refused" }
                 }
             }
         }

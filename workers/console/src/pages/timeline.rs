@@ -1,35 +1,29 @@
 //! The timeline of a resource, decision, scan or trace.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
-use super::{ConsoleState, PageResult, format_time, protect_form, reasons, tag};
-use crate::access::User;
+use super::{Caller, PageResult, format_time, protect_form, reasons, tag};
 use crate::api::TimelineQuery;
 use crate::terms::Terms;
 use crate::views::Step;
 
-pub(crate) async fn timeline(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<TimelineQuery>,
-) -> PageResult {
+pub(crate) async fn timeline(Caller(console, user): Caller, Query(query): Query<TimelineQuery>) -> PageResult {
     let base = console.base();
-    let story = console.timeline(&query.about).await?;
-    let terms = console.terms.for_resource(&story.about);
+    let timeline = console.timeline(&query.about).await?;
+    let terms = console.terms.for_resource(&timeline.about);
     let body = html! {
-        h1 { (story.about) }
-        @if let Some(item) = &story.item {
+        h1 { (timeline.about) }
+        @if let Some(item) = &timeline.item {
             p class="note" {
                 "In the latest plan: " (tag(&item.verdict)) " "
                 a href=(format!("{base}/plan/item/{}", item.id)) { "See the reasons" }
             }
         }
-        @if !story.traces.is_empty() {
+        @if !timeline.traces.is_empty() {
             section class="card" {
                 h2 { "Traces" }
-                @for trace in &story.traces {
+                @for trace in &timeline.traces {
                     p {
                         code { (trace.id) }
                         @if let Some(link) = &trace.link { " " a href=(link) rel="noreferrer" { "Open trace" } }
@@ -37,13 +31,13 @@ pub(crate) async fn timeline(
                 }
             }
         }
-        @if story.cut {
+        @if timeline.cut {
             p class="note" { "Only the latest records are shown. " code { "trimtab audit show" } " lists all." }
         }
-        @if story.steps.is_empty() { p class="card" { "The audit log has no records for this name or ID." } }
-        ol class="story" { @for step in &story.steps { (step_item(step, terms)) } }
-        @if story.about.contains("://") {
-            section class="card" { h2 { "Protect" } (protect_form(&console, &user, &story.about)) }
+        @if timeline.steps.is_empty() { p class="card" { "The audit log has no records for this name or ID." } }
+        ol class="story" { @for step in &timeline.steps { (step_item(step, terms)) } }
+        @if timeline.about.contains("://") {
+            section class="card" { h2 { "Protect" } (protect_form(&console, &user, &timeline.about)) }
         }
     };
     Ok(console.site.page(Some(&user), "", "Timeline", query.done.as_deref(), body))

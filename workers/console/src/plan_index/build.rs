@@ -18,7 +18,6 @@ use super::{Category, PlanIndex, index_failure, storage};
 
 const TABLES: &str = "
     PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
-    CREATE TABLE plan (head TEXT NOT NULL, scan TEXT NOT NULL);
     CREATE TABLE items (
         id INTEGER PRIMARY KEY, subject TEXT NOT NULL, namespace TEXT NOT NULL, kind TEXT NOT NULL, verdict TEXT NOT NULL,
         acts INTEGER NOT NULL, reason TEXT NOT NULL, says TEXT NOT NULL, ledgers INTEGER NOT NULL, bytes INTEGER NOT NULL,
@@ -62,8 +61,6 @@ impl PlanIndex {
         let mut db = Connection::open(path).map_err(index_failure)?;
         db.execute_batch(TABLES).map_err(index_failure)?;
         let all = db.transaction().map_err(index_failure)?;
-        let text = serde_json::to_string(&head).map_err(index_failure)?;
-        all.execute("INSERT INTO plan VALUES (?1, ?2)", params![text, scan.id.to_string()]).map_err(index_failure)?;
         let mut categories = Vec::new();
         let mut unsecured = UnsecuredHolds::default();
         {

@@ -36,8 +36,8 @@ fn item(n: u64) -> Value {
     item
 }
 
-fn plan(folder: &Path, items: u64) -> PlanIndex {
-    plan_of(&folder.join(format!("plan-{items}.index")), (0..items).map(item))
+fn plan(directory: &Path, items: u64) -> PlanIndex {
+    plan_of(&directory.join(format!("plan-{items}.index")), (0..items).map(item))
 }
 
 fn plan_of(path: &Path, items: impl Iterator<Item = Value>) -> PlanIndex {
@@ -106,8 +106,8 @@ fn subjects(page: &Page) -> Vec<String> {
 #[test]
 fn paging_returns_every_item_in_both_directions() {
     const ITEMS: u64 = 300;
-    let folder = tempfile::tempdir().unwrap();
-    let index = plan(folder.path(), ITEMS);
+    let directory = tempfile::tempdir().unwrap();
+    let index = plan(directory.path(), ITEMS);
     let texts = filters().into_iter().take(9).map(|filter| Filter { text: Some("topic-00001".to_owned()), ..filter });
     for filter in filters().into_iter().chain(texts) {
         let expected = expected(ITEMS, &filter);
@@ -160,8 +160,8 @@ fn costs(index: &PlanIndex, filter: &Filter) -> Vec<i32> {
 
 #[test]
 fn page_cost_is_independent_of_position_and_plan_size() {
-    let folder = tempfile::tempdir().unwrap();
-    let (small, large) = (plan(folder.path(), 2_000), plan(folder.path(), 20_000));
+    let directory = tempfile::tempdir().unwrap();
+    let (small, large) = (plan(directory.path(), 2_000), plan(directory.path(), 20_000));
     for filter in filters() {
         let (few, many) = (costs(&small, &filter), costs(&large, &filter));
         let most = few.iter().max().unwrap();
@@ -173,8 +173,8 @@ fn page_cost_is_independent_of_position_and_plan_size() {
 
 #[test]
 fn text_search_is_bounded_and_returns_a_cursor() {
-    let folder = tempfile::tempdir().unwrap();
-    let index = plan(folder.path(), MAX_SEARCHED as u64 + 10_000);
+    let directory = tempfile::tempdir().unwrap();
+    let index = plan(directory.path(), MAX_SEARCHED as u64 + 10_000);
     let filter = Filter { text: Some("no such topic".to_owned()), ..Filter::default() };
     let page = index.page(&filter, PagePosition::First, 20).unwrap();
     assert_eq!(page.items, []);
@@ -197,8 +197,8 @@ fn move_frees_the_ledgers_of_an_excluded_trim() {
         "log": trim["subject"], "subscription": "s", "from": position, "to": position, "messages": 1, "grace_s": 0,
         "stale": [],
     });
-    let folder = tempfile::tempdir().unwrap();
-    let mut index = plan_of(&folder.path().join("plan.index"), [trim, consume].into_iter());
+    let directory = tempfile::tempdir().unwrap();
+    let mut index = plan_of(&directory.path().join("plan.index"), [trim, consume].into_iter());
     index.notes.storage = Some(index.with_connection(storage::sum_selected).unwrap());
     for (selected, bytes) in [(&[1, 2][..], 400), (&[2], 400), (&[1], 100), (&[], 0)] {
         let excluded = [1, 2].into_iter().filter(|id| !selected.contains(id));

@@ -14,13 +14,14 @@ mod targets;
 mod timeline;
 
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
 
 use crate::Console;
 
 pub(crate) use actions::ActionsView;
 pub(crate) use dead_letters::DeadLetterView;
 pub(crate) use disks::{BookieDiskView, ClusterDisksView, DamageView, DisksView, ReclaimedPoint, ReclaimedView};
-pub(crate) use overview::{Attention, OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
+pub(crate) use overview::{Attention, OVERVIEW_ACTIONS, Overview, StoreStatus};
 pub(crate) use plan::{CandidateView, CandidatesView, PlanView};
 pub(crate) use protections::{MarkView, MarksView, ProtectionView};
 pub(crate) use recovery::{ProgressView, RecoveryView};
@@ -35,13 +36,12 @@ impl Console {
         &self,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let _permit =
-            self.blocking_permits.acquire().await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?;
+        let _permit = self.blocking_permits.acquire().await.map_err(|e| Failure::new(Class::Bug, e))?;
         let (sender, result) = tokio::sync::oneshot::channel();
         // Boxed, because Tokio compiles its task code again for each type of closure and result.
         let task: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(work())));
-        tokio::task::spawn_blocking(task).await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?;
-        result.await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?
+        tokio::task::spawn_blocking(task).await.map_err(|e| Failure::new(Class::Bug, e))?;
+        result.await.map_err(|e| Failure::new(Class::Bug, e))?
     }
 
     /// Verifies the whole audit log. The result is in the status of its files.

@@ -7,9 +7,9 @@ use trimtab_runtime::worker::Failure;
 use super::plan::PlanView;
 use super::scans::ScanView;
 use crate::Console;
-use crate::audit_index::Action;
-use crate::audit_index::AuditFile;
+use crate::audit_index::{Action, AuditFile};
 use crate::outcome_feed::FeedStatus;
+use crate::planner::PlanningState;
 
 /// The number of actions on the overview.
 pub(crate) const OVERVIEW_ACTIONS: usize = 12;
@@ -25,26 +25,18 @@ pub(crate) struct Overview {
     /// The latest plan, if there is one.
     pub(crate) plan: Option<PlanView>,
     /// The progress of planning.
-    pub(crate) looking: PlanningView,
+    #[serde(rename = "looking")]
+    pub(crate) planning: PlanningState,
     /// The files of the audit log.
     pub(crate) record: Vec<AuditFile>,
     /// The feed of outcomes from remote executors; absent if the console does not read it.
-    pub(crate) hearing: Option<FeedStatus>,
+    #[serde(rename = "hearing")]
+    pub(crate) feed: Option<FeedStatus>,
     /// The current or most recent scan.
     pub(crate) scan: Option<ScanView>,
     /// Conditions that need an operator's attention.
     pub(crate) attention: Attention,
     /// The latest actions.
-    pub(crate) acts: Vec<Action>,
-}
-
-/// What an overview shows besides the plan.
-pub(crate) struct Status {
-    pub(crate) looking: PlanningView,
-    pub(crate) record: Vec<AuditFile>,
-    pub(crate) hearing: Option<FeedStatus>,
-    pub(crate) scan: Option<ScanView>,
-    pub(crate) attention: Attention,
     pub(crate) acts: Vec<Action>,
 }
 
@@ -69,47 +61,21 @@ pub(crate) struct Attention {
     pub(crate) damaged: u64,
 }
 
-/// The progress of planning.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[schemars(rename = "LookingView")]
-pub(crate) struct PlanningView {
-    /// Whether this console creates plans.
-    pub(crate) can_look: bool,
-    /// When the current planning run started, in milliseconds since the Unix epoch; absent if none is running.
-    pub(crate) since_ms: Option<i64>,
-    /// The number of items that the run has found so far.
-    pub(crate) items: u64,
-    /// The error of the last run, if it failed.
-    pub(crate) failed: Option<String>,
-}
-
 impl Console {
-    pub(crate) fn planning_view(&self) -> PlanningView {
-        let state = self.plan_runner.state();
-        PlanningView {
-            can_look: self.plan_runner.can_plan(),
-            since_ms: state.since_ms,
-            items: state.items,
-            failed: state.failed,
-        }
-    }
-
     pub(crate) async fn overview(&self) -> Result<Overview, Failure> {
         let plan = self.plan_runner.latest().map(|index| PlanView::of(&index));
-        let Status { looking, record, hearing, scan, attention, acts } = self.status().await?;
-        let target = self.parts.target.clone();
-        Ok(Overview { target, plan, looking, record, hearing, scan, attention, acts })
+        Ok(Overview { plan, ..self.status().await? })
     }
 
     /// The overview without the plan.
-    pub(crate) async fn status(&self) -> Result<Status, Failure> {
+    pub(crate) async fn status(&self) -> Result<Overview, Failure> {
         let (stored, newest) = futures::future::try_join(self.stored(), self.newest()).await?;
         let record = self.audit_index.files();
         let damaged = record.iter().filter(|file| file.damaged.is_some()).count() as u64;
         let acts = newest.iter().take(OVERVIEW_ACTIONS).map(|act| self.act_view(act.clone())).collect();
         let attention = Attention { damaged, ..stored.attention };
-        let hearing = self.feed_status();
-        Ok(Status { looking: self.planning_view(), record, hearing, scan: stored.scan, attention, acts })
+        let (target, planning, feed) = (self.parts.target.clone(), self.plan_runner.state(), self.feed_status());
+        Ok(Overview { target, plan: None, planning, record, feed, scan: stored.scan, attention, acts })
     }
 
     /// Reads the store and the bus through a short-lived shared cache. A read per visitor would compete with the

@@ -44,7 +44,7 @@ pub(crate) struct RecoveryView {
 pub(crate) struct ProgressView {
     /// The progress counters.
     #[serde(flatten)]
-    pub(crate) stand: LogDirProgress,
+    pub(crate) counters: LogDirProgress,
     /// Seconds since the last report; present only once the run is overdue.
     pub(crate) silent_s: Option<u64>,
 }

@@ -69,24 +69,24 @@ impl Console {
 }
 
 fn view(progress: RecoveryProgress, report_age: Duration) -> RecoveryView {
-    let RecoveryProgress { run, host, log_dir, state, mut stand, at_ms } = progress;
+    let RecoveryProgress { run, host, log_dir, state, stand: mut counters, at_ms } = progress;
     let silent_s = (state.is_none() && report_age >= HEARTBEAT_TIMEOUT).then_some(report_age.as_secs());
     let status = match (&state, silent_s) {
         (Some(state), _) => state.clone(),
         (None, Some(_)) => "no word".to_owned(),
         (None, None) => "under way".to_owned(),
     };
-    stand.seconds_left = stand.seconds_left.filter(|_| silent_s.is_none());
+    counters.seconds_left = counters.seconds_left.filter(|_| silent_s.is_none());
     RecoveryView {
         host,
         log_dir,
         run: run.to_string(),
         state: status,
         at_ms,
-        segments: stand.segments[0],
+        segments: counters.segments[0],
         cut_bytes: None,
         partitions: std::collections::BTreeMap::new(),
-        why: stand.errors.first().cloned().unwrap_or_default(),
-        progress: Some(ProgressView { stand, silent_s }),
+        why: counters.errors.first().cloned().unwrap_or_default(),
+        progress: Some(ProgressView { counters, silent_s }),
     }
 }

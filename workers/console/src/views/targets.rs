@@ -122,18 +122,18 @@ impl Console {
         view.plan = self.plan_runner.latest().map(|index| self.plan_totals(&PlanView::of(&index)));
         let status = self.status().await?;
         let lacks_outcomes = status.attention.damaged > 0
-            || status.hearing.is_some_and(|feed| feed.failed.is_some() || feed.missed + feed.unsigned > 0);
+            || status.feed.is_some_and(|feed| feed.failed.is_some() || feed.missed + feed.unsigned > 0);
         if self.terms.has_sizes() && !lacks_outcomes {
             let (records, target) = (self.audit_index.clone(), view.name.clone());
             view.freed_bytes = Some(self.blocking(move || records.freed_bytes(&target)).await?);
         }
         view.attention = Some(status.attention);
-        view.state = match (&status.looking.failed, status.looking.since_ms) {
+        view.state = match (&status.planning.failed, status.planning.since_ms) {
             (Some(_), _) => TargetState::Unknown,
             (None, Some(_)) => TargetState::Planning,
             (None, None) => TargetState::Connected,
         };
-        view.cause = status.looking.failed;
+        view.cause = status.planning.failed;
         Ok(())
     }
 

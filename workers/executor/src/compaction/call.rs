@@ -113,8 +113,8 @@ impl Run<'_> {
         let (bookie, http, report) = (&call.bookie, seen.http.as_ref(), call.report(StepStatus::Done));
         let age_ms = self.now_ms().saturating_sub(seen.at_ms);
         if age_ms > MAX_OBSERVATION_AGE_MS {
-            let says = format!("the checks of bookie {bookie} are {} s old; try again", age_ms / 1000);
-            return Ok(report.with_reason(StepStatus::Refused, reason("stale", says)));
+            let message = format!("the checks of bookie {bookie} are {} s old; try again", age_ms / 1000);
+            return Ok(report.with_reason(StepStatus::Refused, reason("stale", message)));
         }
         info!(bookie, request = call.step.request(), "sending the request");
         let check = StoreCheck(self.parts.activity.clone());
@@ -131,8 +131,9 @@ impl Run<'_> {
             (Step::Resume, Ok(())) => Ok(report),
             (_, Ok(())) => self.wait_and_verify(call, http, self.parts.options.timeout).await,
             (Step::Gc | Step::Compact, Err(e)) if e.class() == Class::Transient => {
-                let says = format!("{e}; the pass may have started, and the next `trimtab disk compact` verifies it");
-                Ok(report.with_reason(StepStatus::Pending, reason("call", says)))
+                let message =
+                    format!("{e}; the pass may have started, and the next `trimtab disk compact` verifies it");
+                Ok(report.with_reason(StepStatus::Pending, reason("call", message)))
             }
             (_, Err(e)) => Ok(report.with_reason(StepStatus::Failed, reason("call", e.to_string()))),
         }

@@ -14,9 +14,9 @@ use super::report::{Expected, Step, StepReport, StepStatus};
 use crate::conclusion::reason;
 
 pub(super) fn locked() -> Reason {
-    let says =
+    let message =
         "another `trimtab disk compact` is working on this cluster; wait until it ends, or for 30 s if it crashed";
-    reason("locked", says)
+    reason("locked", message)
 }
 
 /// Returns the step as `Planned`, `Unneeded` or `Refused`, with all reasons. `resumed` is true if this invocation has
@@ -71,8 +71,8 @@ fn why_gc_may_compact(seen: &Observation) -> Option<&'static str> {
 
 fn check_one_at_a_time(seen: &Observation, report: &mut StepReport) {
     if seen.is_compacting {
-        let says = format!("bookie {} is already collecting or compacting; try again later", seen.bookie.id);
-        report.reasons.push(reason("busy", says));
+        let message = format!("bookie {} is already collecting or compacting; try again later", seen.bookie.id);
+        report.reasons.push(reason("busy", message));
     }
     for (other, answer) in &seen.others {
         match answer {
@@ -97,8 +97,8 @@ fn check_undo(seen: &Observation, options: &CompactionOptions, report: &mut Step
     if options.give_up_undo {
         report.warnings.push(format!("{problem}; a pass ends that"));
     } else {
-        let says = format!("{problem}, and a pass would drop its data; {next}, or use --give-up-undo");
-        report.reasons.push(reason("undo", says));
+        let message = format!("{problem}, and a pass would drop its data; {next}, or use --give-up-undo");
+        report.reasons.push(reason("undo", message));
     }
 }
 
@@ -106,14 +106,14 @@ fn check_restart(seen: &Observation, kind: FaultKind, report: &mut StepReport) {
     let Some(fault) = seen.faults.iter().filter(|fault| fault.kind == kind).max_by_key(|fault| fault.at_ms) else {
         return;
     };
-    let mut says = fault.describe();
+    let mut message = fault.describe();
     if seen.started_ms.is_none() {
-        says += "; a restart is recognised by process_start_time_seconds in the bookie's /metrics, which is missing, so \
+        message += "; a restart is recognised by process_start_time_seconds in the bookie's /metrics, which is missing, so \
                  also enable its Prometheus stats provider";
     } else if fault.started_ms.is_none() {
-        says += "; the bookie's start time was unknown then, so the restart must be caps.max_clock_skew later";
+        message += "; the bookie's start time was unknown then, so the restart must be caps.max_clock_skew later";
     }
-    report.reasons.push(reason(kind.name(), says));
+    report.reasons.push(reason(kind.name(), message));
 }
 
 fn check_compaction(seen: &Observation, report: &mut StepReport) {
@@ -123,29 +123,29 @@ fn check_compaction(seen: &Observation, report: &mut StepReport) {
     match &seen.under_replicated {
         Ok(false) => {}
         Ok(true) => {
-            let says = "some ledgers are under-replicated, so this bookie may have their only copy; wait for \
+            let message = "some ledgers are under-replicated, so this bookie may have their only copy; wait for \
                         autorecovery (`bookkeeper shell listunderreplicated`)";
-            reasons.push(reason("under-replicated", says));
+            reasons.push(reason("under-replicated", message));
         }
         Err(e) => reasons.push(reason("unknown", format!("cannot tell whether ledgers are under-replicated: {e}"))),
     }
     match &seen.damaged {
         Ok(paths) if paths.is_empty() => {}
         Ok(paths) => {
-            let says = format!(
+            let message = format!(
                 "compaction could lose the entries of damaged entry logs ({}); replicate the bookie's ledgers to \
                  other bookies, or measure again if the cause is fixed",
                 paths.join(", ")
             );
-            reasons.push(reason("damaged", says));
+            reasons.push(reason("damaged", message));
         }
         Err(e) => reasons.push(reason("unknown", format!("cannot tell whether an entry log is damaged: {e}"))),
     }
     if let Some(LocalState { report, .. }) = &seen.local
         && (report.forecast.is_none() || (!report.complete && report.damaged.is_empty()))
     {
-        let says = format!("the report on bookie {} is incomplete; `trimtab disk` shows why", seen.bookie.id);
-        reasons.push(reason("unknown", says));
+        let message = format!("the report on bookie {} is incomplete; `trimtab disk` shows why", seen.bookie.id);
+        reasons.push(reason("unknown", message));
     }
 }
 
@@ -214,8 +214,8 @@ fn check_suspension(seen: &Observation, resumed: bool, report: &mut StepReport) 
     let is_held_back = report.expected.as_ref().is_some_and(|expected| expected.logs.is_empty())
         && seen.local.as_ref().is_some_and(has_logs_to_compact);
     if is_held_back && report.reasons.iter().all(|reason| reason.rule != "suspended") {
-        let says = format!("a suspension keeps bookie {id} from compacting the forecast entry logs; {next}");
-        report.reasons.push(reason("suspended", says));
+        let message = format!("a suspension keeps bookie {id} from compacting the forecast entry logs; {next}");
+        report.reasons.push(reason("suspended", message));
     }
     if !resumed && seen.bookie.ledger_directories.as_ref().is_some_and(|directories| directories.len() > 1) {
         let risk =

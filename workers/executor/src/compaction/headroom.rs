@@ -61,7 +61,7 @@ impl FileSystem {
         let to_stay_writable = usage_limit.map_or_else(String::new, |limit| {
             format!(", and {} to stay below {:.0} % full", size(reserve), limit * 100.0)
         });
-        let says = format!(
+        let message = format!(
             "{} has {} free, but compaction needs {} ({MARGIN_IN_LOGS} entry logs per ledger \
              directory){to_stay_writable}; add at least {}",
             self.name,
@@ -69,7 +69,7 @@ impl FileSystem {
             size(margin),
             size(needed - self.free)
         );
-        Some(reason("headroom", says))
+        Some(reason("headroom", message))
     }
 }
 

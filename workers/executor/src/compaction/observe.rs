@@ -174,8 +174,8 @@ impl Run<'_> {
             return Err(unknown(format!("the cookie of bookie {id} does not list its ledger directories")));
         };
         if all.len() != given {
-            let says = format!("bookie {id} has the ledger directories {}; give all of them", all.join(", "));
-            return Err(reason("directories", says));
+            let message = format!("bookie {id} has the ledger directories {}; give all of them", all.join(", "));
+            return Err(reason("directories", message));
         }
         let report = files.measure(settings).await.map_err(unknown)?;
         if report.bookie != *id {
@@ -274,12 +274,12 @@ fn find_running<'a>(all: &'a [Bookie], id: &str) -> Result<&'a Bookie, Reason> {
     if let Some(address) = &bookie.http_address
         && let Some(other) = running().find(|other| other.id != id && other.http_address == bookie.http_address)
     {
-        let says = format!(
+        let message = format!(
             "bookies {id} and {} both registered the HTTP address {address}; give each its own httpServerHost or \
              httpServerPort",
             other.id
         );
-        return Err(reason("no-http", says));
+        return Err(reason("no-http", message));
     }
     Ok(bookie)
 }
@@ -305,11 +305,11 @@ fn check_same_logs(
     match counts.iter().find(|(_, counts)| !counts.is_sorted()) {
         None => Ok(()),
         Some((name, _)) => {
-            let says = format!(
+            let message = format!(
                 "bookie {id} and the given directories differ in entry log {name}; give the directories that the \
                  bookie is using"
             );
-            Err(reason("directories", says))
+            Err(reason("directories", message))
         }
     }
 }

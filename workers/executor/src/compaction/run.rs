@@ -122,11 +122,11 @@ impl Run<'_> {
                 blocker = self.run_steps(bookie, each).await?;
                 continue;
             };
-            let says = match status {
+            let message = match status {
                 StepStatus::Pending => format!("the pass on bookie {other} may still be running; try again later"),
                 _ => format!("the pass on bookie {other} failed; find the cause before you compact again"),
             };
-            each(StepReport::refused(bookie, Step::Gc, reason("earlier-pass", says)));
+            each(StepReport::refused(bookie, Step::Gc, reason("earlier-pass", message)));
         }
         Ok(())
     }

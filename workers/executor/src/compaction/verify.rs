@@ -21,12 +21,12 @@ use crate::conclusion::reason;
 const IDLE_POLLS: u32 = 2;
 
 fn pending(call: &Call, rule: &'static str, why: impl std::fmt::Display) -> StepReport {
-    let says = format!("{why}; the next `trimtab disk compact` verifies the pass");
-    call.report(StepStatus::Pending).with_reason(StepStatus::Pending, reason(rule, says))
+    let message = format!("{why}; the next `trimtab disk compact` verifies the pass");
+    call.report(StepStatus::Pending).with_reason(StepStatus::Pending, reason(rule, message))
 }
 
-fn fail(report: StepReport, rule: &'static str, says: String) -> StepReport {
-    report.with_reason(StepStatus::Failed, reason(rule, says))
+fn fail(report: StepReport, rule: &'static str, message: String) -> StepReport {
+    report.with_reason(StepStatus::Failed, reason(rule, message))
 }
 
 fn describe_filled(call: &Call) -> String {
@@ -39,8 +39,8 @@ impl Run<'_> {
         let bookies = self.parts.bookies.list().await?;
         let running = bookies.iter().find(|one| one.id == call.bookie && one.registration != Registration::Stopped);
         let Some(bookie) = running else {
-            let says = format!("bookie {} stopped before the request was verified", call.bookie);
-            return Ok(fail(call.report(StepStatus::Failed), "interrupted", says));
+            let message = format!("bookie {} stopped before the request was verified", call.bookie);
+            return Ok(fail(call.report(StepStatus::Failed), "interrupted", message));
         };
         let http = match self.parts.bookies.http(bookie) {
             Ok(http) => http,
@@ -103,9 +103,9 @@ impl Run<'_> {
     async fn verify(&self, call: &Call, http: &dyn BookieHttp) -> StepReport {
         let (bookie, mut report) = (&call.bookie, call.report(StepStatus::Done));
         let Some(before) = &call.listed else {
-            let says =
+            let message =
                 format!("only the audit log of the host that sent the request lists the logs of bookie {bookie}");
-            return fail(report, "unknown", says);
+            return fail(report, "unknown", message);
         };
         let after = match http.entry_log_names().await {
             Ok(after) => after,
@@ -129,25 +129,26 @@ impl Run<'_> {
         match &report.remaining {
             // The request of an earlier invocation may never have arrived.
             None if call.run != self.id && !has_removed => {
-                let says = format!("bookie {bookie} removed no entry log, so the pass may not have run; check its log");
-                fail(report, "unverified", says)
+                let message =
+                    format!("bookie {bookie} removed no entry log, so the pass may not have run; check its log");
+                fail(report, "unverified", message)
             }
             Some(remaining) if remaining.is_empty() => report,
             Some(remaining) => {
-                let says = format!(
+                let message = format!(
                     "the pass left {} of the forecast entry logs, such as {}; check the log and the free space of \
                      bookie {bookie}, then restart it before the next compaction",
                     remaining.len(),
                     remaining[0].display()
                 );
-                fail(report, "logs-remain", says)
+                fail(report, "logs-remain", message)
             }
             // Without a forecast, a bookie that is idle because it restarted looks like one that has finished.
             None => match (call.started_ms, http.started_ms().await) {
                 (Some(_), Err(e)) => pending(call, "unknown", e),
                 (Some(before), Ok(now)) if now != Some(before) => {
-                    let says = format!("bookie {bookie} restarted before the pass was verified; check its log");
-                    fail(report, "interrupted", says)
+                    let message = format!("bookie {bookie} restarted before the pass was verified; check its log");
+                    fail(report, "interrupted", message)
                 }
                 _ => report,
             },
