@@ -283,9 +283,9 @@ pub fn openapi() -> Value {
         let schema = schema(&mut generator);
         let parameters: Vec<Value> = parameters
             .iter()
-            .map(|(name, place, required, summary)| {
+            .map(|(name, place, required, text)| {
                 let kind = if *place == "path" { "integer" } else { "string" };
-                json!({"name": name, "in": place, "required": required, "description": summary, "schema": {"type": kind}})
+                json!({"name": name, "in": place, "required": required, "description": text, "schema": {"type": kind}})
             })
             .collect();
         let mut described = json!({"get": {

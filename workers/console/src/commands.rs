@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use axum::Extension;
 use axum::extract::{Form, FromRequest, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::http::StatusCode;
+use axum::response::Redirect;
 use serde_json::{Value, json};
 use trimtab_bus::Published;
 use trimtab_events::Protection;
@@ -18,7 +17,7 @@ use super::audit_index::TargetFilter;
 use super::exclusion_store::Choice;
 use super::plan_index::PlanIndex;
 use super::site::{Caller, Site};
-use super::{Console, HttpError, pages};
+use super::{Console, HttpError};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::protections::ProtectionService;
@@ -33,7 +32,7 @@ impl Console {
 }
 
 /// The fields of a submitted form.
-pub(super) struct Fields(Vec<(String, String)>);
+pub(super) struct Fields(pub(super) Vec<(String, String)>);
 
 /// Rejects a form that lacks this user's CSRF token.
 impl<S: Send + Sync> FromRequest<S> for Fields {
@@ -86,7 +85,7 @@ async fn write_audit_record(console: &Console, kind: RecordKind, id: &str, body:
     Ok(())
 }
 
-type Pairs = Form<Vec<(String, String)>>;
+pub(super) type Pairs = Form<Vec<(String, String)>>;
 
 /// Requests a new plan. This changes only what is displayed, so it is not audited.
 pub(super) async fn refresh_plan(State(console): State<Arc<Console>>, _checked_form: Fields) -> FormResult {
@@ -254,33 +253,4 @@ pub(super) async fn discard(Caller(console, user): Caller, fields: Fields) -> Fo
     write_audit_record(&console, RecordKind::Letter, id, json!({ "by": user.name, "what": "took away" })).await?;
     console.parts.bus.forget(id).await.map_err(Failure::from)?;
     Ok(console.redirect_to("/dead?done=dropped"))
-}
-
-/// Starts a session.
-pub(super) async fn log_in(Extension(site): Extension<Arc<Site>>, Form(fields): Pairs) -> Result<Response, HttpError> {
-    let token = Fields(fields);
-    let failed = |e| Failure::new(Class::Bug, e);
-    match site.access.log_in(token.required("token")?).map_err(failed)? {
-        Some(cookie) => with_cookie(&cookie, "/"),
-        None => {
-            // Tokens are too long to guess, but slow down attempts anyway.
-            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-            Ok((StatusCode::UNAUTHORIZED, pages::log_in(&site, true)).into_response())
-        }
-    }
-}
-
-/// Ends a session.
-pub(super) async fn log_out(
-    Extension(site): Extension<Arc<Site>>,
-    Extension(user): Extension<User>,
-    _checked_form: Fields,
-) -> Result<Response, HttpError> {
-    with_cookie(&site.access.log_out(&user), "/login")
-}
-
-fn with_cookie(cookie: &str, page: &str) -> Result<Response, HttpError> {
-    let value =
-        HeaderValue::from_str(cookie).map_err(|e| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
-    Ok(([(header::SET_COOKIE, value)], Redirect::to(page)).into_response())
 }

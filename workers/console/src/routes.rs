@@ -62,8 +62,8 @@ async fn clear_caches_after_change(State(console): State<Arc<Console>>, request:
 /// The routes that exist once, whatever the number of targets.
 fn shared_routes() -> Router {
     Router::new()
-        .route("/login", get(pages::login).post(commands::log_in))
-        .route("/logout", post(commands::log_out))
+        .route("/login", get(pages::login).post(pages::log_in))
+        .route("/logout", post(pages::log_out))
         .route("/static/{name}", get(site::asset))
 }
 

@@ -40,7 +40,7 @@ pub(super) use dead::dead;
 pub(super) use disks::disks;
 pub(super) use item::item;
 pub(super) use limits::limits;
-pub(super) use login::{log_in, login};
+pub(super) use login::{log_in, log_out, login};
 pub(super) use marks::marks;
 pub(super) use overview::overview;
 pub(super) use plan::plan;

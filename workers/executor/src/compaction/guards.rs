@@ -108,8 +108,8 @@ fn check_restart(seen: &Observation, kind: FaultKind, report: &mut StepReport) {
     };
     let mut message = fault.describe();
     if seen.started_ms.is_none() {
-        message += "; a restart is recognised by process_start_time_seconds in the bookie's /metrics, which is missing, so \
-                 also enable its Prometheus stats provider";
+        message += "; a restart is recognised by process_start_time_seconds in the bookie's /metrics, which is \
+                    missing, so also enable its Prometheus stats provider";
     } else if fault.started_ms.is_none() {
         message += "; the bookie's start time was unknown then, so the restart must be caps.max_clock_skew later";
     }
