@@ -2,8 +2,6 @@
 //! be on other machines. The feed is read independently of the audit worker and consumes nothing. An outcome is shown
 //! only if a trusted key signed it.
 
-use std::sync::PoisonError;
-
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -26,16 +24,16 @@ pub(super) struct FeedStatus {
 impl Console {
     /// The feed's status; `None` if this console does not read the feed.
     pub(super) fn feed_status(&self) -> Option<FeedStatus> {
-        self.hearing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.feed.lock().clone()
     }
 
     fn update_feed_status(&self, change: impl FnOnce(&mut FeedStatus)) {
-        change(self.hearing.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default());
+        change(self.feed.lock().get_or_insert_default());
     }
 
     /// Shows on the pages why outcomes from remote executors are unavailable.
     pub fn set_feed_error(&self, why: &str) {
-        self.update_feed_status(|hearing| hearing.failed = Some(why.to_owned()));
+        self.update_feed_status(|feed| feed.failed = Some(why.to_owned()));
     }
 }
 
@@ -45,7 +43,7 @@ mod over_nats {
     use std::time::Duration;
 
     use trimtab_bus::{JetStream, ResultsCursor};
-    use trimtab_events::Event;
+    use trimtab_events::{Body, Event};
     use trimtab_target_api::Class;
 
     use super::Console;
@@ -69,7 +67,7 @@ mod over_nats {
                     Ok(false) => POLL_INTERVAL,
                     Err(e) => {
                         let why = e.to_string();
-                        if self.feed_status().is_none_or(|hearing| hearing.failed.as_ref() != Some(&why)) {
+                        if self.feed_status().is_none_or(|feed| feed.failed.as_ref() != Some(&why)) {
                             tracing::warn!(why, "the console cannot read outcomes from NATS; retrying");
                         }
                         self.set_feed_error(&why);
@@ -97,11 +95,11 @@ mod over_nats {
             });
             added.await.map_err(|e| Failure::new(Class::Bug, e))??;
             *place = read.place;
-            self.update_feed_status(|hearing| {
-                hearing.missed += read.missed;
-                hearing.failed = None;
+            self.update_feed_status(|feed| {
+                feed.missed += read.missed;
+                feed.failed = None;
                 if !read.more {
-                    hearing.until_ms = Some(self.parts.clock.now_ms());
+                    feed.until_ms = Some(self.parts.clock.now_ms());
                 }
             });
             Ok(read.more)
@@ -121,13 +119,18 @@ mod over_nats {
                 && let Err(e) = trusted.check(event)
             {
                 tracing::warn!(event = event.id, error = %e, "hiding an outcome that has no trusted signature");
-                self.update_feed_status(|hearing| hearing.unsigned += 1);
+                self.update_feed_status(|feed| feed.unsigned += 1);
                 return Ok(());
             }
             let Ok(body) = event.body() else { return Ok(()) };
             let Some((_, entry)) = entry_for_event(event, &body, String::new())? else { return Ok(()) };
-            let at_ms = entry.body["ended_ms"].as_i64().or(entry.body["at_ms"].as_i64());
-            let at_ms = at_ms.unwrap_or(event.time.as_millisecond());
+            let at_ms = match &body {
+                Body::Outcome(outcome) => outcome.ended_ms,
+                Body::RecoveryOutcome(outcome) => outcome.ended_ms,
+                Body::ScanReport(report) => report.ended_ms,
+                Body::Notice(notice) => notice.at_ms,
+                _ => event.time.as_millisecond(),
+            };
             let Entry { kind, id, subject, trace_id, body } = entry;
             self.audit_index.add_remote_record(&Record { seq: 0, at_ms, kind, id, subject, trace_id, body })
         }

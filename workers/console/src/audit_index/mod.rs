@@ -9,11 +9,12 @@ mod targets;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -32,36 +33,48 @@ pub(crate) use targets::TargetFilter;
 const MAX_LAG: usize = 16;
 
 /// The maximum number of actions in one update. A page would immediately drop any more.
-const MAX_UPDATE_ACTIONS: usize = crate::views::PAGE_SIZE;
+const MAX_UPDATE_ACTIONS: usize = crate::PAGE_SIZE;
 
-/// The current state of one action.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An action on one resource.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(rename = "ActView")]
 pub(crate) struct Action {
     /// The row ID, which changes on restart.
+    #[serde(skip)]
     pub(crate) id: i64,
-    /// When the intent was recorded.
+    #[serde(skip)]
+    pub(crate) target: String,
+    /// False if the size is unknown, which the released API cannot express.
+    #[serde(skip)]
+    pub(crate) has_size: bool,
+    /// When the action started, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: i64,
-    /// When the latest record was written.
+    /// When its latest audit record was written, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
+    /// The canonical name of the resource.
     pub(crate) subject: String,
+    /// The ID of the decision.
     pub(crate) decision: String,
     /// The ID of the scan or plan.
     pub(crate) scan: String,
+    /// The kind of action, such as `trim`.
     pub(crate) verdict: String,
-    /// [`IN_PROGRESS`], or the status of the outcome.
+    /// `under way`, `done`, `pending`, `skipped` or `failed`.
     pub(crate) status: String,
     /// The number of deleted ledgers.
     pub(crate) ledgers: u64,
-    /// Freed bytes.
+    /// Freed bytes, for one replica.
     pub(crate) bytes: i64,
     /// The bytes that the decision predicted.
-    pub(crate) predicted: i64,
-    /// Trace id; may be empty.
+    pub(crate) predicted_bytes: i64,
+    /// The trace ID; empty if tracing is off.
     pub(crate) trace_id: String,
+    /// The URL of the trace, if `telemetry.trace_link` is set.
+    pub(crate) trace_link: Option<String>,
+    /// The name of the executor.
     pub(crate) executor: String,
     /// The first reason of the outcome.
     pub(crate) why: String,
-    pub(crate) target: String,
 }
 
 /// A file of the audit log.
@@ -97,12 +110,12 @@ pub(crate) struct Recovery {
     pub(crate) host: String,
     pub(crate) log_dir: String,
     /// The partition's directory; empty for the log directory itself.
-    pub(crate) folder: String,
+    pub(crate) partition: String,
     pub(crate) state: String,
     /// Segments verified.
     pub(crate) segments: u64,
     /// Bytes truncated from the logs.
-    pub(crate) cut_bytes: u64,
+    pub(crate) cut_bytes: Option<u64>,
     /// The first error or warning.
     pub(crate) why: String,
     /// The number of partitions by state.
@@ -124,7 +137,7 @@ pub(crate) struct AuditUpdate {
     /// The number of earlier changes that were omitted.
     pub(crate) missed: u64,
     /// The current outcomes of the affected scans.
-    pub(crate) came: BTreeMap<String, ScanOutcomes>,
+    pub(crate) outcomes: BTreeMap<String, ScanOutcomes>,
     /// An approval was indexed.
     pub(crate) has_approval: bool,
     /// The server-sent events for each target.
@@ -134,7 +147,7 @@ pub(crate) struct AuditUpdate {
 impl AuditUpdate {
     /// The server-sent events for the pages of `target`, rendered on first use.
     pub(crate) fn render_once(&self, target: &str, render: impl FnOnce() -> Bytes) -> Bytes {
-        let mut rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rendered = self.rendered.lock();
         rendered.entry(target.to_owned()).or_insert_with(render).clone()
     }
 }
@@ -150,7 +163,7 @@ struct Inner {
 /// The index of the audit log.
 pub(crate) struct AuditIndex {
     /// The directory of the audit log.
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     clock: Clock,
     inner: Mutex<Inner>,
     /// Allows one full verification at a time.
@@ -171,31 +184,6 @@ fn index_failure(e: impl std::fmt::Display) -> Failure {
 }
 
 impl AuditIndex {
-    /// Creates an empty index at `path` for the audit log in `folder`.
-    ///
-    /// # Errors
-    /// When the index cannot be created.
-    pub(crate) fn open(path: &Path, folder: PathBuf, clock: Clock) -> Result<AuditIndex, Failure> {
-        let _ = std::fs::remove_file(path);
-        let db = Connection::open(path).map_err(index_failure)?;
-        db.execute_batch(TABLES).map_err(index_failure)?;
-        let inner = Mutex::new(Inner { db, files: BTreeMap::new() });
-        let live = broadcast::channel(MAX_LAG).0;
-        let (states, checking, changes) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
-        Ok(AuditIndex {
-            folder,
-            clock,
-            inner,
-            checking,
-            states,
-            changes,
-            newest: Mutex::default(),
-            #[cfg(feature = "nats")]
-            recovery_feed: std::sync::OnceLock::new(),
-            live,
-        })
-    }
-
     /// Creates an index in `directory`, and keeps it current and verified until `stop` is cancelled.
     ///
     /// # Errors
@@ -207,19 +195,25 @@ impl AuditIndex {
         stop: &CancellationToken,
     ) -> Result<Arc<AuditIndex>, Failure> {
         std::fs::create_dir_all(directory).map_err(|e| index_failure(format!("{}: {e}", directory.display())))?;
-        let index = Arc::new(AuditIndex::open(&directory.join("record.index"), audit, clock)?);
+        let path = directory.join("record.index");
+        let _ = std::fs::remove_file(&path);
+        let db = Connection::open(path).map_err(index_failure)?;
+        db.execute_batch(TABLES).map_err(index_failure)?;
+        let index = Arc::new(AuditIndex {
+            directory: audit,
+            clock,
+            inner: Mutex::new(Inner { db, files: BTreeMap::new() }),
+            checking: Mutex::default(),
+            states: Mutex::default(),
+            changes: AtomicU64::new(0),
+            newest: Mutex::default(),
+            #[cfg(feature = "nats")]
+            recovery_feed: std::sync::OnceLock::new(),
+            live: broadcast::channel(MAX_LAG).0,
+        });
         tokio::spawn(index.clone().follow(stop.clone()).boxed());
         tokio::spawn(index.clone().verify_periodically(stop.clone()).boxed());
         Ok(index)
-    }
-
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        // The index is only a cache, so it stays usable after a panic.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn states(&self) -> MutexGuard<'_, BTreeMap<PathBuf, AuditFile>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notifies subscribers of changed actions.
@@ -228,15 +222,16 @@ impl AuditIndex {
             return Ok(());
         }
         self.changes.fetch_add(1, Ordering::Release);
-        let mut came = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         for act in &acts {
-            if !came.contains_key(&act.scan) {
-                came.insert(act.scan.clone(), read_outcomes(db, &act.scan)?);
+            if !outcomes.contains_key(&act.scan) {
+                outcomes.insert(act.scan.clone(), read_outcomes(db, &act.scan)?);
             }
         }
         let missed = acts.len().saturating_sub(MAX_UPDATE_ACTIONS);
         acts.drain(..missed);
-        let _ = self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, came, ..AuditUpdate::default() }));
+        let _ =
+            self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, outcomes, ..AuditUpdate::default() }));
         Ok(())
     }
 
@@ -245,26 +240,23 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn publish_scan_change(&self, scan: &str) -> Result<(), Failure> {
-        let came = BTreeMap::from([(scan.to_owned(), self.outcomes(scan)?)]);
-        let _ = self.live.send(Arc::new(AuditUpdate { came, ..AuditUpdate::default() }));
+        let outcomes = BTreeMap::from([(scan.to_owned(), self.outcomes(scan)?)]);
+        let _ = self.live.send(Arc::new(AuditUpdate { outcomes, ..AuditUpdate::default() }));
         Ok(())
     }
 
     /// Subscribes to future updates.
-    pub(crate) fn watch(&self) -> broadcast::Receiver<Arc<AuditUpdate>> {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<AuditUpdate>> {
         self.live.subscribe()
     }
 
     /// The status of each file.
     pub(crate) fn files(&self) -> Vec<AuditFile> {
-        self.states().values().cloned().collect()
+        self.states.lock().values().cloned().collect()
     }
 
     /// The name and error of a file that failed verification, if any.
     pub(crate) fn damaged(&self) -> Option<(String, String)> {
-        self.states().values().find_map(|file| Some((file.name.clone(), file.damaged.clone()?)))
+        self.states.lock().values().find_map(|file| Some((file.name.clone(), file.damaged.clone()?)))
     }
 }
-
-/// The status of an action that has no outcome yet. Released API value.
-pub(crate) const IN_PROGRESS: &str = "under way";

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use rusqlite::{Connection, params};
 use trimtab_events::key_of;
+use trimtab_runtime::internal::audit::kind_name;
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
-use super::ingest::kind_name;
 use super::targets::{IS_SHOWN, TargetFilter};
 use super::{Action, AuditIndex, Recovery, ScanOutcomes, index_failure};
 
@@ -20,12 +20,12 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn outcomes(&self, scan: &str) -> Result<ScanOutcomes, Failure> {
-        read_outcomes(&self.inner().db, scan)
+        read_outcomes(&self.inner.lock().db, scan)
     }
 
     /// The cached latest actions, unless an action has changed since they were read.
     pub(crate) fn cached_newest(&self, filter: Option<&TargetFilter>) -> Option<Arc<[Action]>> {
-        let known = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.newest.lock();
         let known = known.get(&filter.cloned())?;
         (known.0 == self.changes.load(Ordering::Acquire)).then(|| known.1.clone())
     }
@@ -38,7 +38,7 @@ impl AuditIndex {
         // Load the counter first, so that a concurrent change invalidates the cache.
         let changes = self.changes.load(Ordering::Acquire);
         let acts: Arc<[Action]> = self.acts(filter, None, limit)?.into();
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).insert(filter.cloned(), (changes, acts.clone()));
+        self.newest.lock().insert(filter.cloned(), (changes, acts.clone()));
         Ok(acts)
     }
 
@@ -52,7 +52,7 @@ impl AuditIndex {
         before: Option<(i64, i64)>,
         limit: usize,
     ) -> Result<Vec<Action>, Failure> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let (at, id) = before.unwrap_or((i64::MAX, i64::MAX));
         // Two statements, so that each can use its own index.
         let shown = if filter.is_some() { "target = ?4" } else { "?4 IS NULL" };
@@ -76,18 +76,14 @@ impl AuditIndex {
         what: &str,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        self.load_records(
-            &format!(
-                "SELECT id FROM (
+        let sql = format!(
+            "SELECT id FROM (
                 SELECT id, at_ms FROM records WHERE subject = ?1 AND {IS_SHOWN}
                 UNION SELECT id, at_ms FROM records WHERE ref = ?1 AND {IS_SHOWN}
                 UNION SELECT id, at_ms FROM records WHERE trace = ?1 AND trace <> '' AND {IS_SHOWN}
              ) ORDER BY at_ms DESC, id DESC LIMIT ?2"
-            ),
-            filter,
-            what,
-            limit,
-        )
+        );
+        self.load_records(&sql, filter, what, limit)
     }
 
     /// The last `limit` records of a kind.
@@ -100,12 +96,9 @@ impl AuditIndex {
         kind: RecordKind,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        self.load_records(
-            &format!("SELECT id FROM records WHERE kind = ?1 AND {IS_SHOWN} ORDER BY at_ms DESC, id DESC LIMIT ?2"),
-            filter,
-            &kind_name(kind),
-            limit,
-        )
+        let sql =
+            format!("SELECT id FROM records WHERE kind = ?1 AND {IS_SHOWN} ORDER BY at_ms DESC, id DESC LIMIT ?2");
+        self.load_records(&sql, filter, &kind_name(kind), limit)
     }
 
     fn load_records(
@@ -115,26 +108,23 @@ impl AuditIndex {
         what: &str,
         limit: usize,
     ) -> Result<Vec<(Record, String)>, Failure> {
-        type Row = (Option<String>, i64, i64, String, Option<String>);
+        type Row = (Option<String>, i64, i64, Option<String>);
         let target = filter.map(|filter| &filter.target);
         let protection = filter.map(|filter| key_of(&filter.cluster, what));
         let rows: Vec<Row> = {
-            let inner = self.inner();
+            let inner = self.inner.lock();
             let sql = format!(
-                "SELECT files.path, records.at, records.length, records.kind || ' ' || records.seq, records.body FROM ({sql}) AS found \
+                "SELECT files.path, records.at, records.length, records.body FROM ({sql}) AS found \
                  JOIN records ON records.id = found.id LEFT JOIN files ON files.id = records.file ORDER BY records.at_ms, records.id"
             );
             let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
-            let rows = query
-                .query_map(params![what, limit as i64, target, protection], |row| {
-                    Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?))
-                })
-                .map_err(index_failure)?;
+            let values = params![what, limit as i64, target, protection];
+            let rows = query.query_map(values, |row| row.try_into()).map_err(index_failure)?;
             rows.collect::<Result<_, _>>().map_err(index_failure)?
         };
         // Read the files without holding the index lock.
         let mut all = Vec::new();
-        for (path, at, length, _, body) in rows {
+        for (path, at, length, body) in rows {
             let record = match (&path, body) {
                 (_, Some(body)) => serde_json::from_str(&body).map_err(index_failure)?,
                 (Some(path), None) => {
@@ -159,28 +149,20 @@ impl AuditIndex {
     /// # Errors
     /// When the index cannot be read.
     pub(crate) fn recoveries(&self, limit: usize) -> Result<Vec<Recovery>, Failure> {
-        let inner = self.inner();
-        let mut query = inner
-            .db
-            .prepare_cached(
-                "SELECT max(at_ms), run, host, log_dir, '', '', 0, 0, '' FROM recoveries GROUP BY host, log_dir, run ORDER BY 1 DESC LIMIT ?1",
-            )
-            .map_err(index_failure)?;
+        let inner = self.inner.lock();
+        let sql = "SELECT max(at_ms), run, host, log_dir, '', '', 0, 0, '' FROM recoveries GROUP BY host, log_dir, run ORDER BY 1 DESC LIMIT ?1";
+        let mut query = inner.db.prepare_cached(sql).map_err(index_failure)?;
         let rows = query.query_map([limit as i64], read_recovery).map_err(index_failure)?;
         let mut all: Vec<Recovery> = rows.collect::<Result<_, _>>().map_err(index_failure)?;
-        let mut parts = inner
-            .db
-            .prepare_cached(
-                "SELECT at_ms, run, host, log_dir, folder, state, segments, cut_bytes, why FROM recoveries \
-                 WHERE host = ?1 AND log_dir = ?2 AND run = ?3",
-            )
-            .map_err(index_failure)?;
+        let sql = "SELECT at_ms, run, host, log_dir, folder, state, segments, cut_bytes, why FROM recoveries \
+                 WHERE host = ?1 AND log_dir = ?2 AND run = ?3";
+        let mut parts = inner.db.prepare_cached(sql).map_err(index_failure)?;
         for dir in &mut all {
             let rows =
                 parts.query_map(params![dir.host, dir.log_dir, dir.run], read_recovery).map_err(index_failure)?;
             for part in rows {
                 let part = part.map_err(index_failure)?;
-                if part.folder.is_empty() {
+                if part.partition.is_empty() {
                     (dir.state, dir.segments, dir.cut_bytes, dir.why) =
                         (part.state, part.segments, part.cut_bytes, part.why);
                 } else {
@@ -196,17 +178,18 @@ pub(super) fn read_outcomes(db: &Connection, scan: &str) -> Result<ScanOutcomes,
     let sql = "SELECT status, acts, bytes FROM came WHERE scan = ?1 AND acts > 0";
     let mut query = db.prepare_cached(sql).map_err(index_failure)?;
     let mut rows = query.query([scan]).map_err(index_failure)?;
-    let mut came = ScanOutcomes::default();
+    let mut outcomes = ScanOutcomes::default();
     while let Some(row) = rows.next().map_err(index_failure)? {
         let acts = u64::try_from(row.get::<_, i64>(1).map_err(index_failure)?).unwrap_or(0);
-        came.statuses.insert(row.get(0).map_err(index_failure)?, acts);
-        came.bytes = came.bytes.saturating_add(row.get(2).map_err(index_failure)?);
+        outcomes.statuses.insert(row.get(0).map_err(index_failure)?, acts);
+        outcomes.bytes = outcomes.bytes.saturating_add(row.get(2).map_err(index_failure)?);
     }
-    Ok(came)
+    Ok(outcomes)
 }
 
-pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, \
-     target";
+pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, \
+    coalesce(bytes, 0), coalesce(predicted, 0), trace, executor, why, target, \
+    iif(status = 'under way', predicted, bytes) IS NOT NULL";
 
 pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
     Ok(Action {
@@ -220,11 +203,13 @@ pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
         status: row.get(7)?,
         ledgers: u64::try_from(row.get::<_, i64>(8)?).unwrap_or(0),
         bytes: row.get(9)?,
-        predicted: row.get(10)?,
+        predicted_bytes: row.get(10)?,
         trace_id: row.get(11)?,
         executor: row.get(12)?,
         why: row.get(13)?,
         target: row.get(14)?,
+        has_size: row.get(15)?,
+        trace_link: None,
     })
 }
 
@@ -235,10 +220,10 @@ fn read_recovery(row: &rusqlite::Row<'_>) -> rusqlite::Result<Recovery> {
         run: row.get(1)?,
         host: row.get(2)?,
         log_dir: row.get(3)?,
-        folder: row.get(4)?,
+        partition: row.get(4)?,
         state: row.get(5)?,
         segments: number(row.get(6)?),
-        cut_bytes: number(row.get(7)?),
+        cut_bytes: row.get::<_, Option<i64>>(7)?.map(number),
         why: row.get(8)?,
         partitions: BTreeMap::new(),
     })

@@ -1,24 +1,19 @@
 //! Running and finished actions.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::{
-    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag,
-    timeline_url,
+    Caller, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag, timeline_url,
 };
-use crate::access::User;
+use crate::PAGE_SIZE;
 use crate::api::ActsQuery;
-use crate::views::{ActionView, ApprovedView, PAGE_SIZE};
+use crate::audit_index::Action;
+use crate::views::ApprovedView;
 
-pub(crate) async fn acts(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<ActsPage>,
-) -> PageResult {
+pub(crate) async fn acts(Caller(console, user): Caller, Query(query): Query<ActsPage>) -> PageResult {
     let base = console.base();
     let before = ActsQuery { before: query.before.clone() }.before()?;
     let found = console.acts(before).await?;
@@ -69,20 +64,21 @@ pub(crate) struct ActsPage {
 }
 
 /// The element ID of an action's row.
-pub(crate) fn row_id(act: &ActionView) -> String {
+pub(crate) fn row_id(act: &Action) -> String {
     let mark = Sha256::digest(format!("{}/{}", act.decision, act.scan));
     format!("act-{}", &hex::encode(mark)[..16])
 }
 
 /// A row of the actions table.
-pub(crate) fn act_row(base: &str, act: &ActionView) -> Markup {
+pub(crate) fn act_row(base: &str, act: &Action) -> Markup {
     html! {
         tr id=(row_id(act)) {
             td class="when" data-label="When" { (format_time(act.at_ms)) }
             td data-label="Status" { (tag(&act.status)) }
             td data-label="Action" { (act.verdict) }
             td class="n" data-label="Freed" {
-                @if act.status == "under way" {
+                @if !act.has_size { "unknown size" }
+                @else if act.status == "under way" {
                     span class="quiet" { (resource_size(&act.subject, act.predicted_bytes)) " expected" }
                 } @else { (resource_size(&act.subject, act.bytes)) }
             }
@@ -94,7 +90,7 @@ pub(crate) fn act_row(base: &str, act: &ActionView) -> Markup {
     }
 }
 
-pub(super) fn acts_table(base: &str, acts: &[ActionView], most: usize, live: bool) -> Markup {
+pub(super) fn acts_table(base: &str, acts: &[Action], most: usize, live: bool) -> Markup {
     html! {
         @if live { p class="quiet small" role="status" data-said { "Reload the page to see new actions." } }
         div class="scroll" {

@@ -1,27 +1,20 @@
 //! Stale subscribers in their grace period, and protections.
 
-use std::sync::PoisonError;
-
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 
 use super::holds::unsecured_section;
-use super::{ConsoleState, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
+use super::{Caller, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
 use crate::Console;
 use crate::access::{Grade, User};
 use crate::views::{MarkView, ProtectionView};
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn marks(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<FlashQuery>,
-) -> PageResult {
+pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
     let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);
-    let warning = console.protection_warnings.lock().unwrap_or_else(PoisonError::into_inner).get(&user.name).cloned();
+    let warning = console.protection_warnings.lock().get(&user.name).cloned();
     let body = html! {
         @if let Some(warning) = warning.flatten().filter(|_| query.done.as_deref() == Some("protected")) {
             p class="note warn" role="alert" { (warning) "." }
@@ -81,7 +74,9 @@ fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup
                     (format_time(at)) br; @if at > now { "in " (ago(at - now)) } @else { "ended" }
                 } @else { "not in this audit log" }
             }
-            td class="n" data-label="Frees" { (resource_size(&mark.subject, mark.bytes)) }
+            td class="n" data-label="Frees" {
+                @if mark.has_size { (resource_size(&mark.subject, mark.bytes)) } @else { "unknown size" }
+            }
             td data-label="Protection" {
                 @if let Some(by) = &mark.protected_by { "protected by " (by) }
                 @else { (protect_form(console, user, &mark.subject)) }

@@ -18,23 +18,18 @@ mod storage;
 mod targets;
 mod timeline;
 
-use std::sync::Arc;
-
-use axum::Extension;
-use axum::extract::{Path, State};
-use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
+use trimtab_events::Proposed;
 use trimtab_policy::internal::load::advice::Advice;
 
 use super::access::{Grade, User};
 use super::outcome_feed::FeedStatus;
-use super::site::Site;
+use super::planner::PlanningState;
+use super::site::{Caller, Site};
 use super::terms::{Terms, count};
-use super::views::PlanningView;
 use super::{Console, HttpError};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::values::show_bytes;
@@ -45,7 +40,7 @@ pub(super) use dead::dead;
 pub(super) use disks::disks;
 pub(super) use item::item;
 pub(super) use limits::limits;
-pub(super) use login::{log_in, login};
+pub(super) use login::{log_in, log_out, login};
 pub(super) use marks::marks;
 pub(super) use overview::overview;
 pub(super) use plan::plan;
@@ -55,37 +50,6 @@ pub(super) use targets::targets;
 pub(super) use timeline::timeline;
 
 type PageResult = Result<Markup, HttpError>;
-type ConsoleState = State<Arc<Console>>;
-
-const CSS: &str = include_str!("assets/console.css");
-const JS: &str = include_str!("assets/console.js");
-
-/// The URLs of the style sheet and the script. They contain a content hash, so browsers can cache them forever.
-pub(super) struct Assets {
-    css: String,
-    js: String,
-}
-
-impl Assets {
-    pub(crate) fn new() -> Assets {
-        let name = |text: &str, end: &str| format!("/static/{}.{end}", &hex::encode(Sha256::digest(text))[..16]);
-        Assets { css: name(CSS, "css"), js: name(JS, "js") }
-    }
-}
-
-pub(super) async fn asset(
-    Extension(site): Extension<Arc<Site>>,
-    Path(name): Path<String>,
-) -> Result<Response, HttpError> {
-    let path = format!("/static/{name}");
-    let (kind, text) = match path {
-        path if path == site.assets.css => ("text/css; charset=utf-8", CSS),
-        path if path == site.assets.js => ("text/javascript; charset=utf-8", JS),
-        _ => return Err(HttpError::not_found("no such file")),
-    };
-    let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
-    Ok((headers, text).into_response())
-}
 
 impl Console {
     /// The audit log's status and a button to verify it.
@@ -122,7 +86,7 @@ pub(super) fn error_page(site: &Site, user: Option<&User>, error: &HttpError) ->
     let reason = error.status.canonical_reason().unwrap_or("Error");
     let body = html! {
         h1 { (reason) }
-        p class="note bad" role="alert" { (error.says) }
+        p class="note bad" role="alert" { (error.message) }
         p { a href={ (site.base) "/" } { "Back to the overview" } }
     };
     (error.status, site.page(user, "", reason, None, body)).into_response()
@@ -135,6 +99,11 @@ fn resource_size(subject: &str, n: i64) -> String {
 
 fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
+}
+
+/// The numbers of actions, ledgers and bytes, for display.
+fn totals(proposed: Proposed) -> (u64, u64, i64) {
+    (proposed.acts, proposed.ledgers, signed(proposed.bytes))
 }
 
 fn format_bytes(n: u64) -> String {
@@ -179,16 +148,16 @@ fn tag(status: &str) -> Markup {
     html! { span class=(class) { (status_label(status)) } }
 }
 
-fn planning_note(console: &Console, user: &User, looking: &PlanningView) -> Markup {
+fn planning_note(console: &Console, user: &User, planning: &PlanningState) -> Markup {
     html! {
-        @if let Some(since) = looking.since_ms {
+        @if let Some(since) = planning.since_ms {
             p class="note" role="status" {
-                "Planning since " (format_time(since)) ": " (count(looking.items, "item", "items")) " so far. "
+                "Planning since " (format_time(since)) ": " (count(planning.items, "item", "items")) " so far. "
                 "The scan stays within the cluster's metadata rate limit."
             }
         }
-        @if let Some(why) = &looking.failed { p class="note bad" role="alert" { "Planning failed: " (why) } }
-        @if looking.can_look && looking.since_ms.is_none() {
+        @if let Some(why) = &planning.failed { p class="note bad" role="alert" { "Planning failed: " (why) } }
+        @if planning.can_plan && planning.since_ms.is_none() {
             (console.button(user, "/look", &[], "Refresh plan", None))
         }
     }
@@ -212,7 +181,7 @@ pub(super) fn audit_log_status(console: &Console) -> Markup {
             p class="quiet small" {
                 "Audit log: " (count(records, "record", "records")) " in "
                 (count(files.len() as u64, "file", "files")) " in "
-                code { (console.audit_index.folder.display()) }
+                code { (console.audit_index.directory.display()) }
                 @match checked_ms {
                     Some(at) => { ", verified intact at " (format_time(at)) "." }
                     None => ", verification in progress.",
@@ -222,9 +191,9 @@ pub(super) fn audit_log_status(console: &Console) -> Markup {
     }
 }
 
-fn feed_warnings(hearing: Option<&FeedStatus>) -> Markup {
+fn feed_warnings(feed: Option<&FeedStatus>) -> Markup {
     html! {
-        @if let Some(FeedStatus { until_ms, failed, unsigned, missed }) = hearing {
+        @if let Some(FeedStatus { until_ms, failed, unsigned, missed }) = feed {
             @if let Some(why) = failed {
                 p class="note warn" role="alert" {
                     "Outcomes from remote executors are unavailable"

@@ -1,31 +1,26 @@
 //! The overview: reclaimable storage and recent actions.
 
-use axum::Extension;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::acts::acts_table;
 use super::storage::storage_figures;
 use super::{
-    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed,
-    status_label, timeline_url,
+    Caller, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed, status_label,
+    timeline_url,
 };
-use crate::access::User;
 use crate::api::ListQuery;
+use crate::plan_index::Totals;
 use crate::treemap::{Area, squarified};
-use crate::views::{OVERVIEW_ACTIONS, PlanView, Status, SumView};
+use crate::views::{OVERVIEW_ACTIONS, Overview, PlanView};
 
-pub(crate) async fn overview(
-    State(console): ConsoleState,
-    Extension(user): Extension<User>,
-    Query(query): Query<ListQuery>,
-) -> PageResult {
+pub(crate) async fn overview(Caller(console, user): Caller, Query(query): Query<ListQuery>) -> PageResult {
     let base = console.base();
     // Read before the plan, so that a page without the plan always waits for it.
     let awaits_plan = console.plan_runner.can_plan() && !console.plan_runner.first_run.is_cancelled();
     let plan = console.plan_runner.latest();
-    let Status { looking: planning, hearing, scan, attention, acts, .. } = console.status().await?;
+    let Overview { planning, feed, scan, attention, acts, .. } = console.status().await?;
     let terms = console.terms;
     let body = html! {
         div class="row spread" { h1 { "Reclaimable storage" } (planning_note(&console, &user, &planning)) }
@@ -61,7 +56,7 @@ pub(crate) async fn overview(
         @match &plan {
             Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), &Vec::from_iter(plan.reported()), terms))),
             None if awaits_plan || planning.since_ms.is_some() => p class="card" data-awaits-plan[awaits_plan] { "The first plan is being created." },
-            None if planning.can_look => p class="card" { "There is no plan yet." },
+            None if planning.can_plan => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
         }
         section class="card" {
@@ -75,22 +70,22 @@ pub(crate) async fn overview(
                 @if let Some([read, all]) = scan.shards { ", " (read) " of " (all) " shards read" } "."
             }
         }
-        (feed_warnings(hearing.as_ref()))
+        (feed_warnings(feed.as_ref()))
         (console.audit_log_section(&user, "/"))
     };
     Ok(console.site.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
 }
 
 fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Terms) -> Markup {
-    let held: Vec<SumView> = {
-        let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
+    let held: Vec<Totals> = {
+        let mut held: Vec<Totals> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
         held.truncate(8);
         held
     };
-    let largest: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
+    let largest: Vec<Totals> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
     let marked = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
-    let acting: Vec<SumView> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
+    let acting: Vec<Totals> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
     html! {
         section class="card" {
             div class="row spread" {
@@ -141,7 +136,7 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
             }
             section class="card" {
                 h2 { "By verdict" }
-                @let verdicts: Vec<SumView> =
+                @let verdicts: Vec<Totals> =
                     plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
                 (bars(base, &verdicts, "verdict", Measure::Freed, terms))
             }
@@ -176,8 +171,8 @@ enum Measure {
 }
 
 /// A bar chart. Each bar links to the plan's list, with its name as the value of `filter`.
-fn bars(base: &str, sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Markup {
-    let of = |sum: &SumView| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
+fn bars(base: &str, sums: &[Totals], filter: &str, measure: Measure, terms: Terms) -> Markup {
+    let of = |sum: &Totals| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
     let most = sums.iter().map(of).max().unwrap_or(0).max(1);
     html! {
         ul class="bars" {
@@ -202,44 +197,44 @@ fn bars(base: &str, sums: &[SumView], filter: &str, measure: Measure, terms: Ter
     }
 }
 
-/// Shortens a namespace to at most `room` characters. The tenant is dropped first, because neighbours share it.
-fn shortened(name: &str, room: usize) -> String {
+/// Shortens a namespace to at most `capacity` characters. The tenant is dropped first, because neighbours share it.
+fn shortened(name: &str, capacity: usize) -> String {
     let own = name.rsplit('/').next().unwrap_or(name);
-    match [name, own].into_iter().find(|text| text.chars().count() <= room) {
+    match [name, own].into_iter().find(|text| text.chars().count() <= capacity) {
         Some(whole) => whole.to_owned(),
-        None if room < 4 => String::new(),
-        None => own.chars().take(room - 1).chain(['…']).collect(),
+        None if capacity < 4 => String::new(),
+        None => own.chars().take(capacity - 1).chain(['…']).collect(),
     }
 }
 
 /// A treemap of reclaimable bytes by namespace.
-fn treemap(base: &str, sums: &[SumView], terms: Terms) -> Markup {
+fn treemap(base: &str, sums: &[Totals], terms: Terms) -> Markup {
     const WIDTH: f64 = 1200.0;
     const HEIGHT: f64 = 380.0;
-    let shown: Vec<&SumView> = sums.iter().filter(|sum| sum.bytes > 0).collect();
+    let shown: Vec<&Totals> = sums.iter().filter(|sum| sum.bytes > 0).collect();
     if shown.is_empty() {
         return html! {};
     }
     let sizes: Vec<f64> = shown.iter().map(|sum| sum.bytes as f64).collect();
     let areas = squarified(&sizes, Area { x: 0.0, y: 0.0, width: WIDTH, height: HEIGHT });
     // The number of characters of this width that fit.
-    let room = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
+    let capacity = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
     html! {
         svg class="treemap wide" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="group"
             aria-label=(format!("Reclaimable bytes by {}", terms.group().to_lowercase())) {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
                 @let size = terms.size(sum.bytes);
-                @let says = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
+                @let message = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
                 a href=(format!("{base}/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
-                    title { (says) }
+                    title { (message) }
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
                         width=(format!("{:.1}", area.width)) height=(format!("{:.1}", area.height)) {}
                     @if area.height > 26.0 {
                         text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) {
-                            (shortened(&sum.name, room(area, 8.6)))
+                            (shortened(&sum.name, capacity(area, 8.6)))
                         }
                     }
-                    @if area.height > 46.0 && size.len() <= room(area, 7.4) {
+                    @if area.height > 46.0 && size.len() <= capacity(area, 7.4) {
                         text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) {
                             (size)
                         }
@@ -257,7 +252,7 @@ mod tests {
     use super::*;
 
     fn render_summary(system: System, ledgers: u64, bytes: i64) -> String {
-        let sum = |name: &str| SumView { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
+        let sum = |name: &str| Totals { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
         let plan = PlanView {
             id: uuid::Uuid::nil(),
             target: "t".to_owned(),
@@ -276,7 +271,7 @@ mod tests {
             unknown: 0,
             total: sum(""),
             namespaces: vec![sum("group")],
-            verdicts: vec![sum("trim"), SumView { items: 1, ..sum(Verdict::Mark.name()) }],
+            verdicts: vec![sum("trim"), Totals { items: 1, ..sum(Verdict::Mark.name()) }],
             reasons: vec![sum("retention")],
         };
         plan_summary("", &plan, &[], Terms::of(system)).into_string()
@@ -301,7 +296,7 @@ mod tests {
 
     #[test]
     fn shortened_name_drops_the_tenant_first() {
-        let names = [11, 10, 5, 3].map(|room| super::shortened("acme/bücher", room));
+        let names = [11, 10, 5, 3].map(|capacity| super::shortened("acme/bücher", capacity));
         assert_eq!(names, ["acme/bücher", "bücher", "büch…", ""]);
     }
 }

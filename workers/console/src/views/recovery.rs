@@ -44,7 +44,7 @@ pub(crate) struct RecoveryView {
 pub(crate) struct ProgressView {
     /// The progress counters.
     #[serde(flatten)]
-    pub(crate) stand: LogDirProgress,
+    pub(crate) counters: LogDirProgress,
     /// Seconds since the last report; present only once the run is overdue.
     pub(crate) silent_s: Option<u64>,
 }
@@ -52,7 +52,6 @@ pub(crate) struct ProgressView {
 impl From<Recovery> for RecoveryView {
     fn from(recovery: Recovery) -> RecoveryView {
         let Recovery { at_ms, run, host, log_dir, state, segments, cut_bytes, why, partitions, .. } = recovery;
-        let cut_bytes = Some(cut_bytes);
         RecoveryView { host, log_dir, run, state, at_ms, segments, cut_bytes, partitions, why, progress: None }
     }
 }

@@ -110,12 +110,9 @@ async fn view_of(member: &Member) -> TargetView {
         freed_bytes: None,
         attention: None,
     };
-    let read = match member.console() {
-        Ok(console) => console.complete_view(&mut view).await.map_err(|e| e.to_string()),
-        Err(cause) => Err(cause),
-    };
-    if let Err(cause) = read {
-        view.cause = Some(cause);
+    let joined = member.joined.lock().clone();
+    if let Err(e) = async { joined?.console.complete_view(&mut view).await }.await {
+        view.cause = Some(e.to_string());
     }
     view
 }
@@ -125,18 +122,18 @@ impl Console {
         view.plan = self.plan_runner.latest().map(|index| self.plan_totals(&PlanView::of(&index)));
         let status = self.status().await?;
         let lacks_outcomes = status.attention.damaged > 0
-            || status.hearing.is_some_and(|feed| feed.failed.is_some() || feed.missed + feed.unsigned > 0);
+            || status.feed.is_some_and(|feed| feed.failed.is_some() || feed.missed + feed.unsigned > 0);
         if self.terms.has_sizes() && !lacks_outcomes {
             let (records, target) = (self.audit_index.clone(), view.name.clone());
             view.freed_bytes = Some(self.blocking(move || records.freed_bytes(&target)).await?);
         }
         view.attention = Some(status.attention);
-        view.state = match (&status.looking.failed, status.looking.since_ms) {
+        view.state = match (&status.planning.failed, status.planning.since_ms) {
             (Some(_), _) => TargetState::Unknown,
             (None, Some(_)) => TargetState::Planning,
             (None, None) => TargetState::Connected,
         };
-        view.cause = status.looking.failed;
+        view.cause = status.planning.failed;
         Ok(())
     }
 

@@ -20,11 +20,11 @@ pub(super) struct FileSystem {
 }
 
 impl FileSystem {
-    /// The file systems of the directories. Fails with the path of a directory whose space is unknown.
-    pub(super) fn of_directories(directories: &[LedgerDirectory]) -> Result<Vec<FileSystem>, String> {
+    /// The file systems of the directories. Fails with a directory whose space is unknown.
+    pub(super) fn of_directories(directories: &[LedgerDirectory]) -> Result<Vec<FileSystem>, &LedgerDirectory> {
         let mut by_device: BTreeMap<u64, FileSystem> = BTreeMap::new();
         for directory in directories {
-            let (free, capacity) = space_of(directory).ok_or_else(|| directory.path.clone())?;
+            let (free, capacity) = space_of(directory).ok_or(directory)?;
             let name = format!("the file system of {}", directory.path);
             let system =
                 by_device.entry(directory.device).or_insert(FileSystem { name, directories: 0, free, capacity });
@@ -61,7 +61,7 @@ impl FileSystem {
         let to_stay_writable = usage_limit.map_or_else(String::new, |limit| {
             format!(", and {} to stay below {:.0} % full", size(reserve), limit * 100.0)
         });
-        let says = format!(
+        let message = format!(
             "{} has {} free, but compaction needs {} ({MARGIN_IN_LOGS} entry logs per ledger \
              directory){to_stay_writable}; add at least {}",
             self.name,
@@ -69,7 +69,7 @@ impl FileSystem {
             size(margin),
             size(needed - self.free)
         );
-        Some(reason("headroom", says))
+        Some(reason("headroom", message))
     }
 }
 

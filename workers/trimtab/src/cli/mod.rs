@@ -145,8 +145,8 @@ pub fn main() -> ExitCode {
         Err(e) if e.is::<Interrupted>() => Exit::Done.into(),
         Err(e) => {
             // The reader closed the pipe, as in `trimtab plan --output json | head`.
-            if e.chain()
-                .any(|e| e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe))
+            // A broken connection or audit log is the source of another error, and does not count.
+if e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe)
             {
                 return Exit::Done.into();
             }
