@@ -37,9 +37,9 @@ pub(crate) fn format_payload(bytes: &[u8]) -> String {
 }
 
 /// Parses the event in a dead letter.
-pub(crate) fn event_of(new_dead_letter: &DeadLetter) -> Result<Event> {
-    Event::from_bytes(new_dead_letter.event.as_bytes()).map_err(|e| BusError::Unfit {
-        id: format!("of dead letter {}", new_dead_letter.id),
+pub(crate) fn event_of(dead_letter: &DeadLetter) -> Result<Event> {
+    Event::from_bytes(dead_letter.event.as_bytes()).map_err(|e| BusError::Unfit {
+        id: format!("of dead letter {}", dead_letter.id),
         why: format!("the dead letter is not a valid event: {e}"),
     })
 }

@@ -112,10 +112,7 @@ impl Shared {
     /// The queue of a role. `lane` is ignored for roles without lanes.
     fn lane(&self, role: Role, lane: &str) -> Arc<Lane> {
         match role {
-            Role::Scanner => Arc::clone(&self.lanes[0]),
-            Role::Decider => Arc::clone(&self.lanes[1]),
-            Role::Executor => Arc::clone(&self.lanes[2]),
-            Role::Audit => Arc::clone(&self.lanes[3]),
+            Role::Scanner | Role::Decider | Role::Executor | Role::Audit => Arc::clone(&self.lanes[role as usize]),
             Role::Recovery | Role::Finisher => Arc::clone(
                 lock(&self.laned)
                     .entry((role, lane.to_owned()))
@@ -164,7 +161,7 @@ impl Shared {
                 match queue.offer(offer, now) {
                     Offered::Is(published) => {
                         lane.deliverable.notify_one();
-                        if queue.has_room() {
+                        if queue.has_capacity() {
                             lane.capacity.notify_one();
                         }
                         return Ok(published);
@@ -358,17 +355,23 @@ struct AckHandle {
     tries: u64,
 }
 
+impl AckHandle {
+    /// Removes the event from its queue. With a reason, it becomes a dead letter.
+    async fn remove(self: Box<Self>, why: Option<String>) -> Result<()> {
+        let removed = self.shared.lock_and_sweep(&self.lane, Instant::now()).remove(self.number);
+        let Some(removed) = removed else { return Ok(()) };
+        if let Some(why) = why {
+            self.shared.add_dead_letter(&self.lane, removed, why);
+        }
+        self.lane.capacity.notify_one();
+        self.lane.deliverable.notify_one();
+        Ok(())
+    }
+}
+
 impl Settle for AckHandle {
     fn done(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
-        Box::pin(async move {
-            let lane = &self.lane;
-            let gone = self.shared.lock_and_sweep(lane, Instant::now()).remove(self.number);
-            if gone.is_some() {
-                lane.capacity.notify_one();
-                lane.deliverable.notify_one();
-            }
-            Ok(())
-        })
+        Box::pin(self.remove(None))
     }
 
     fn again(self: Box<Self>, after: Duration) -> BoxFuture<'static, Result<()>> {
@@ -386,16 +389,7 @@ impl Settle for AckHandle {
     }
 
     fn dead(self: Box<Self>, why: String) -> BoxFuture<'static, Result<()>> {
-        Box::pin(async move {
-            let lane = &self.lane;
-            let gone = self.shared.lock_and_sweep(lane, Instant::now()).remove(self.number);
-            if let Some(removed) = gone {
-                self.shared.add_dead_letter(lane, removed, why);
-                lane.capacity.notify_one();
-                lane.deliverable.notify_one();
-            }
-            Ok(())
-        })
+        Box::pin(self.remove(Some(why)))
     }
 
     fn working(&self) -> BoxFuture<'_, Result<()>> {

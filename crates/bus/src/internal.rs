@@ -1,5 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub use crate::error::is_missing_bucket;
+
 /// The bucket of the documents that describe the stored protections, and of the stopped targets.
 /// It cannot be listed.
 ///
@@ -9,3 +11,8 @@ pub const PROTECTION_RECORDS: &str = "protection-records";
 
 /// The bucket of the protections.
 pub const PROTECTED: &str = "protected";
+
+/// Converts an unsigned number, and saturates.
+pub fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}

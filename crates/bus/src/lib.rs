@@ -6,7 +6,8 @@
 //! The targets are the source of truth and scans repeat, so no event is the only record of anything. A lost event
 //! delays an action by one scan, and a duplicate is recognised as already handled.
 //!
-//! The module `internal` is unsupported and can change in any release.
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod bus;
 mod clock;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::time::Instant;
 
-use crate::{BusError, Document, Expect, Lease, Result, Store, validate};
+use crate::error::conflict;
+use crate::{Document, Expect, Lease, Result, Store, validate};
 
 /// An in-memory [`Store`]. Every call completes immediately.
 #[derive(Default)]
@@ -32,10 +33,6 @@ struct HeldLease {
     until: Instant,
 }
 
-fn conflict(bucket: &str, key: &str) -> BusError {
-    BusError::Conflict { bucket: bucket.to_owned(), key: key.to_owned() }
-}
-
 impl MemoryStore {
     // No holder of this lock can panic in the middle of a change.
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -48,8 +45,7 @@ impl MemoryStore {
     }
 
     fn read(&self, bucket: &str, key: &str) -> Result<Option<Document>> {
-        validate::bucket(bucket)?;
-        validate::key(bucket, key)?;
+        validate::document(bucket, key)?;
         let state = self.lock();
         let found = state.buckets.get(bucket).and_then(|bucket| bucket.documents.get(key));
         Ok(found.map(|(value, revision)| Document { key: key.to_owned(), value: value.clone(), revision: *revision }))
@@ -57,20 +53,14 @@ impl MemoryStore {
 
     /// Writes a document, or deletes it if `value` is `None`.
     fn write(&self, bucket: &str, key: &str, value: Option<&[u8]>, expect: Expect) -> Result<u64> {
-        validate::bucket(bucket)?;
-        validate::key(bucket, key)?;
+        validate::document(bucket, key)?;
         if let Some(value) = value {
             validate::value(bucket, key, value)?;
         }
         let mut state = self.lock();
         let stored = state.buckets.entry(bucket.to_owned()).or_default();
         let found = stored.documents.get(key).map(|(_, revision)| *revision);
-        let as_expected = match expect {
-            Expect::Anything => true,
-            Expect::Absent => found.is_none(),
-            Expect::Revision(revision) => found == Some(revision),
-        };
-        if !as_expected {
+        if !expect.holds(found) {
             return Err(conflict(bucket, key));
         }
         stored.revision += 1;
@@ -82,7 +72,6 @@ impl MemoryStore {
     }
 
     fn list_page(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Document>> {
-        validate::bucket(bucket)?;
         validate::prefix(bucket, prefix)?;
         let state = self.lock();
         let Some(stored) = state.buckets.get(bucket) else { return Ok(Vec::new()) };

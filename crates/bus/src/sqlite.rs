@@ -12,7 +12,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use crate::internal::PROTECTION_RECORDS;
+use crate::error::{conflict, refused, unavailable};
+use crate::internal::{PROTECTION_RECORDS, signed};
 use crate::{BusError, Document, Expect, Lease, Result, Store, validate, wall_clock_ms};
 
 /// `trim` in ASCII. Identifies the file as a trimtab store.
@@ -88,16 +89,10 @@ impl SqliteStore {
     }
 
     fn connect(path: PathBuf, clock: fn() -> i64, lock: Option<File>) -> Result<SqliteStore> {
-        let connection = open_database(&path, lock.is_some()).map_err(|e| open_error(&path, &e))?;
-        Ok(SqliteStore {
-            inner: Arc::new(Inner {
-                inode: inode_of(&path),
-                path,
-                connection: Mutex::new(connection),
-                clock,
-                _lock: lock,
-            }),
-        })
+        let connection =
+            open_database(&path, lock.is_some()).map_err(|e| refused(format!("open store {}", path.display()), e))?;
+        let inner = Inner { inode: inode_of(&path), path, connection: Mutex::new(connection), clock, _lock: lock };
+        Ok(SqliteStore { inner: Arc::new(inner) })
     }
 
     /// An open connection keeps reading a deleted file, and would miss the protections in its successor.
@@ -106,10 +101,10 @@ impl SqliteStore {
         if inode_of(path) == *inode {
             return Ok(());
         }
-        Err(BusError::Unavailable {
-            what: format!("use store {}", path.display()),
-            why: "the file was deleted or replaced while this process had it open; restart the process".to_owned(),
-        })
+        Err(unavailable(
+            format!("use store {}", path.display()),
+            "the file was deleted or replaced while this process had it open; restart the process",
+        ))
     }
 
     /// Runs `work` in one transaction on a thread that may block.
@@ -134,12 +129,7 @@ impl SqliteStore {
                 });
             outcome.unwrap_or_else(|e| Err(query_error(what, &inner.path, &e)))
         });
-        task.await.unwrap_or_else(|e| {
-            Err(BusError::Unavailable {
-                what: "use the store".to_owned(),
-                why: format!("the database task failed: {e}"),
-            })
-        })
+        task.await.unwrap_or_else(|e| Err(unavailable("use the store", format!("the database task failed: {e}"))))
     }
 }
 
@@ -152,24 +142,18 @@ fn acquire_process_lock(path: &Path) -> Result<File> {
     name.push(".lock");
     let lock_path = PathBuf::from(name);
     let what = || format!("open store {}", path.display());
-    let file = OpenOptions::new().create(true).append(true).open(&lock_path).map_err(|e| BusError::Refused {
-        what: what(),
-        why: format!("cannot open {}: {e}; the directory must exist and be writable", lock_path.display()),
+    let file = OpenOptions::new().create(true).append(true).open(&lock_path).map_err(|e| {
+        refused(what(), format!("cannot open {}: {e}; the directory must exist and be writable", lock_path.display()))
     })?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(BusError::Refused {
-            what: what(),
-            why: format!(
-                "another process uses it and holds {}; stop that process, or wait until it has ended",
-                lock_path.display()
-            ),
-        }),
-        Err(TryLockError::Error(e)) => Err(BusError::Refused {
-            what: what(),
-            why: format!("cannot lock {}: {e}; use a file system that supports locks", lock_path.display()),
-        }),
-    }
+    let lock = lock_path.display();
+    let why = match file.try_lock() {
+        Ok(()) => return Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            format!("another process uses it and holds {lock}; stop that process, or wait until it has ended")
+        }
+        Err(TryLockError::Error(e)) => format!("cannot lock {lock}: {e}; use a file system that supports locks"),
+    };
+    Err(refused(what(), why))
 }
 
 fn open_database(path: &Path, exclusive: bool) -> std::result::Result<Connection, OpenError> {
@@ -224,16 +208,26 @@ fn migrate_schema(connection: &mut Connection) -> rusqlite::Result<()> {
     transaction.commit()
 }
 
+#[derive(Debug, thiserror::Error)]
 enum OpenError {
+    #[error("the file is a SQLite database of another program; use another file")]
     Foreign,
+    #[error(
+        "the file has schema version {0}, but this trimtab supports {SCHEMA_VERSION}; upgrade trimtab, or \
+         {RESET_ADVICE}"
+    )]
     UnknownSchema(i32),
+    #[error("the file is damaged ({0}); {RESET_ADVICE}")]
     Damaged(String),
-    Sqlite(rusqlite::Error),
+    #[error("{}", explain_open_error(.0))]
+    Sqlite(#[from] rusqlite::Error),
 }
 
-impl From<rusqlite::Error> for OpenError {
-    fn from(error: rusqlite::Error) -> Self {
-        OpenError::Sqlite(error)
+fn explain_open_error(e: &rusqlite::Error) -> String {
+    match e.sqlite_error_code() {
+        Some(ErrorCode::NotADatabase) => "the file is not a SQLite database; use another file".to_owned(),
+        Some(ErrorCode::DatabaseCorrupt) => format!("the file is damaged ({e}); {RESET_ADVICE}"),
+        _ => format!("{e}; the file and its directory must be readable and writable"),
     }
 }
 
@@ -241,35 +235,16 @@ impl From<rusqlite::Error> for OpenError {
 const RESET_ADVICE: &str = "move the file away to start with an empty store: subscriber history starts over, and all \
     stored protections are lost, so restore them with `trimtab protect --import`";
 
-fn open_error(path: &Path, error: &OpenError) -> BusError {
-    let why = match error {
-        OpenError::Foreign => "the file is a SQLite database of another program; use another file".to_owned(),
-        OpenError::UnknownSchema(newer) => {
-            format!(
-                "the file has schema version {newer}, but this trimtab supports {SCHEMA_VERSION}; upgrade trimtab, or \
-                     {RESET_ADVICE}"
-            )
-        }
-        OpenError::Damaged(why) => format!("the file is damaged ({why}); {RESET_ADVICE}"),
-        OpenError::Sqlite(e) => match e.sqlite_error_code() {
-            Some(ErrorCode::NotADatabase) => "the file is not a SQLite database; use another file".to_owned(),
-            Some(ErrorCode::DatabaseCorrupt) => format!("the file is damaged ({e}); {RESET_ADVICE}"),
-            _ => format!("{e}; the file and its directory must be readable and writable"),
-        },
-    };
-    BusError::Refused { what: format!("open store {}", path.display()), why }
-}
-
 fn query_error(what: String, path: &Path, error: &rusqlite::Error) -> BusError {
     let what = format!("{what} in {}", path.display());
     match error.sqlite_error_code() {
         Some(
             ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::SystemIoFailure | ErrorCode::DiskFull,
-        ) => BusError::Unavailable { what, why: error.to_string() },
+        ) => unavailable(what, error),
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
-            BusError::Refused { what, why: format!("the file is damaged ({error}); stop trimtab, then {RESET_ADVICE}") }
+            refused(what, format!("the file is damaged ({error}); stop trimtab, then {RESET_ADVICE}"))
         }
-        _ => BusError::Refused { what, why: error.to_string() },
+        _ => refused(what, error),
     }
 }
 
@@ -289,18 +264,6 @@ fn revision_of(transaction: &Transaction<'_>, bucket: &str, key: &str) -> rusqli
         .map(|found| found.map(i64::cast_unsigned))
 }
 
-fn is_as_expected(found: Option<u64>, expect: Expect) -> bool {
-    match expect {
-        Expect::Anything => true,
-        Expect::Absent => found.is_none(),
-        Expect::Revision(revision) => found == Some(revision),
-    }
-}
-
-fn conflict(bucket: &str, key: &str) -> BusError {
-    BusError::Conflict { bucket: bucket.to_owned(), key: key.to_owned() }
-}
-
 fn document(row: &rusqlite::Row<'_>) -> rusqlite::Result<Document> {
     Ok(Document { key: row.get(0)?, value: row.get(1)?, revision: row.get::<_, i64>(2)?.cast_unsigned() })
 }
@@ -308,8 +271,7 @@ fn document(row: &rusqlite::Row<'_>) -> rusqlite::Result<Document> {
 impl Store for SqliteStore {
     fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> BoxFuture<'a, Result<Option<Document>>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             if bucket == PROTECTION_RECORDS {
                 self.check_not_replaced()?;
             }
@@ -327,12 +289,11 @@ impl Store for SqliteStore {
 
     fn put<'a>(&'a self, bucket: &'a str, key: &'a str, value: &'a [u8], expect: Expect) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             validate::value(bucket, key, value)?;
             let (b, k, v) = (bucket.to_owned(), key.to_owned(), value.to_vec());
             self.run(format!("write document {bucket}/{key}"), move |transaction, _| {
-                if !is_as_expected(revision_of(transaction, &b, &k)?, expect) {
+                if !expect.holds(revision_of(transaction, &b, &k)?) {
                     return Ok(Err(conflict(&b, &k)));
                 }
                 let revision = next_revision(transaction, &b)?;
@@ -350,11 +311,10 @@ impl Store for SqliteStore {
 
     fn delete<'a>(&'a self, bucket: &'a str, key: &'a str, expect: Expect) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             let (b, k) = (bucket.to_owned(), key.to_owned());
             self.run(format!("delete document {bucket}/{key}"), move |transaction, _| {
-                if !is_as_expected(revision_of(transaction, &b, &k)?, expect) {
+                if !expect.holds(revision_of(transaction, &b, &k)?) {
                     return Ok(Err(conflict(&b, &k)));
                 }
                 transaction
@@ -374,10 +334,9 @@ impl Store for SqliteStore {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Document>>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
             validate::prefix(bucket, prefix)?;
             let (b, p, a) = (bucket.to_owned(), prefix.to_owned(), after.unwrap_or_default().to_owned());
-            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+            let limit = signed(limit);
             self.run(format!("list documents of {bucket} with prefix {prefix:?}"), move |transaction, _| {
                 // '~' sorts after every valid key character, so this range covers the prefix and can use the index.
                 let end = format!("{p}~");
@@ -461,7 +420,7 @@ impl Store for SqliteStore {
 }
 
 fn expiry_ms(now_ms: i64, ttl: Duration) -> i64 {
-    now_ms.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX))
+    now_ms.saturating_add(signed(ttl.as_millis()))
 }
 
 #[cfg(test)]

@@ -57,6 +57,17 @@ pub enum Expect {
     Revision(u64),
 }
 
+impl Expect {
+    /// `found` is the revision of the stored document.
+    pub(crate) fn holds(self, found: Option<u64>) -> bool {
+        match self {
+            Expect::Anything => true,
+            Expect::Absent => found.is_none(),
+            Expect::Revision(revision) => found == Some(revision),
+        }
+    }
+}
+
 /// A lease that this process has acquired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {

@@ -2,6 +2,7 @@
 
 use trimtab_events::Event;
 
+use crate::error::refused;
 use crate::{BusError, Result, Role};
 
 /// The maximum size of a document.
@@ -14,10 +15,6 @@ fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
-fn refused(what: String, why: &str) -> BusError {
-    BusError::Refused { what, why: why.to_owned() }
-}
-
 /// Whether `name` is valid as one token of a subject.
 pub(crate) fn is_token(name: &str) -> bool {
     !name.is_empty() && name.len() <= MAX_NAME_BYTES && name.bytes().all(is_name_byte)
@@ -26,7 +23,7 @@ pub(crate) fn is_token(name: &str) -> bool {
 /// Checks that a bucket name consists of `[A-Za-z0-9_-]` and is not reserved.
 pub(crate) fn bucket(bucket: &str) -> Result<()> {
     if bucket == "lease" {
-        return Err(refused("use bucket lease".to_owned(), "the name is reserved for leases; choose another one"));
+        return Err(refused("use bucket lease", "the name is reserved for leases; choose another one"));
     }
     if !is_token(bucket) {
         return Err(refused(
@@ -49,8 +46,15 @@ pub(crate) fn key(bucket: &str, key: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks a key prefix, which may end anywhere in a key.
+/// Checks the bucket and the key of a document.
+pub(crate) fn document(bucket: &str, key: &str) -> Result<()> {
+    self::bucket(bucket)?;
+    self::key(bucket, key)
+}
+
+/// Checks a bucket and a key prefix, which may end anywhere in a key.
 pub(crate) fn prefix(bucket: &str, prefix: &str) -> Result<()> {
+    self::bucket(bucket)?;
     if prefix.len() > MAX_NAME_BYTES || !prefix.bytes().all(|b| is_name_byte(b) || b == b'.' || b == b'/') {
         return Err(refused(
             format!("list keys of bucket {bucket} with prefix {prefix:?}"),
@@ -64,7 +68,7 @@ pub(crate) fn prefix(bucket: &str, prefix: &str) -> Result<()> {
 pub(crate) fn value(bucket: &str, key: &str, value: &[u8]) -> Result<()> {
     if value.len() > MAX_VALUE_BYTES {
         let why = format!("the value has {} bytes; the limit is {MAX_VALUE_BYTES}", value.len());
-        return Err(BusError::Refused { what: format!("write document {bucket}/{key}"), why });
+        return Err(refused(format!("write document {bucket}/{key}"), why));
     }
     Ok(())
 }

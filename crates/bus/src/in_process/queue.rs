@@ -58,6 +58,7 @@ struct Entry {
 }
 
 /// A bounded queue with deduplication and redelivery.
+#[derive(Default)]
 pub(super) struct Queue {
     ack_wait: Duration,
     duplicate_window: Duration,
@@ -89,15 +90,7 @@ impl Queue {
             max_events: options.queue_events.max(1),
             max_bytes: options.queue_bytes,
             max_outstanding: options.outstanding(role),
-            entries: HashMap::new(),
-            redeliveries: VecDeque::new(),
-            ready: VecDeque::new(),
-            due: BTreeSet::new(),
-            keys: HashSet::new(),
-            ids: HashSet::new(),
-            id_ages: VecDeque::new(),
-            next: 0,
-            bytes: 0,
+            ..Queue::default()
         }
     }
 
@@ -209,7 +202,7 @@ impl Queue {
         self.entries.len() as u64
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.depth() < self.max_events && self.bytes < self.max_bytes
     }
 

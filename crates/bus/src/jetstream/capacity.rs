@@ -7,8 +7,10 @@ use async_nats::jetstream::stream::Config;
 use serde::Deserialize;
 
 use super::link::{Empty, Link};
-use super::{NatsSettings, streams};
-use crate::{BusError, Result};
+use super::options::NatsSettings;
+use super::{ensure, streams};
+use crate::Result;
+use crate::error::refused;
 
 /// What to do when the bus does not fit.
 pub(super) const ADVICE: &str =
@@ -135,16 +137,13 @@ impl Account {
 
 /// Returns the streams of `wanted` that do not exist. Fails if the account's limits do not allow creating them.
 pub(super) async fn check(link: &Link, settings: &NatsSettings, wanted: &[Config]) -> Result<Vec<Config>> {
-    let missing = streams::missing(link, wanted).await?;
+    let missing = ensure::missing(link, wanted).await?;
     if missing.is_empty() {
         return Ok(missing);
     }
-    let account = match link.api::<Account>("read the account's limits", "INFO", &Empty {}).await {
-        Ok(reply) => reply.map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
-    };
+    let account = link.call::<Account>("read the account's limits", "INFO", &Empty {}).await;
     // Checked again, so that a stream that another worker has just created is not counted as both used and needed.
-    let missing = streams::missing(link, &missing).await?;
+    let missing = ensure::missing(link, &missing).await?;
     let shortfalls = match account {
         Ok(account) if !missing.is_empty() => account.shortfalls(&Requirements::of(settings, &missing)),
         Ok(_) => Vec::new(),
@@ -157,20 +156,19 @@ pub(super) async fn check(link: &Link, settings: &NatsSettings, wanted: &[Config
         return Ok(missing);
     }
     let why = format!("the account is too small: {}. Nothing was created; {ADVICE}", shortfalls.join("; "));
-    Err(BusError::Refused { what: "set up the bus".to_owned(), why })
+    Err(refused("set up the bus", why))
 }
 
 /// Fails if the account's limits do not allow this many consumers of a work queue.
 pub(super) async fn check_consumers(link: &Link, settings: &NatsSettings, consumers: u64) -> Result<()> {
     let what = "give each target its own queue";
-    let account = link.api::<Account>(what, "INFO", &Empty {}).await?;
-    let account = account.map_err(|error| streams::refused(what.to_owned(), &error))?;
+    let account: Account = link.call(what, "INFO", &Empty {}).await?;
     let shortfalls = account.shortfalls(&Requirements { consumers, ..Requirements::of(settings, &[]) });
     if shortfalls.is_empty() {
         return Ok(());
     }
     let why = format!("the account is too small: {}. Nothing was changed; raise the limits", shortfalls.join("; "));
-    Err(BusError::Refused { what: what.to_owned(), why })
+    Err(refused(what, why))
 }
 
 #[cfg(test)]

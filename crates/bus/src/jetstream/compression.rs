@@ -3,6 +3,7 @@
 //! A compressed message has the header `Content-Encoding: snappy` and holds one Snappy block, as in Prometheus remote
 //! write. Other events and all dead letters stay readable with the NATS tools. Receivers accept both forms.
 
+use async_nats::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use trimtab_events::{Event, Invalid, MAX_EVENT_BYTES};
 
@@ -31,20 +32,34 @@ pub(super) fn encode(role: Role, event: &Event) -> Result<(Bytes, Option<&'stati
     Ok((text.into(), None))
 }
 
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum DecodeError {
+    #[error("unsupported {ENCODING} {0:?}; expected {SNAPPY}")]
+    Encoding(String),
+    #[error("the payload is not valid for {ENCODING} {SNAPPY}: {0}")]
+    Snappy(#[from] snap::Error),
+    #[error("the decompressed payload would have {0} bytes; the limit is {MAX_EVENT_BYTES}")]
+    TooLarge(usize),
+}
+
 /// Decompresses `payload` if necessary and passes it to `read`. A payload whose declared size exceeds
 /// [`MAX_EVENT_BYTES`] is rejected without decompressing it.
-pub(super) fn decode<T>(encoding: Option<&str>, payload: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<T, String> {
+pub(super) fn decode<T>(encoding: Option<&str>, payload: &[u8], read: fn(&[u8]) -> T) -> Result<T, DecodeError> {
     match encoding {
         None => return Ok(read(payload)),
         Some(SNAPPY) => {}
-        Some(other) => return Err(format!("unsupported {ENCODING} {other:?}; expected {SNAPPY}")),
+        Some(other) => return Err(DecodeError::Encoding(other.to_owned())),
     }
-    let broken = |e: snap::Error| format!("the payload is not valid for {ENCODING} {SNAPPY}: {e}");
-    let length = snap::raw::decompress_len(payload).map_err(broken)?;
+    let length = snap::raw::decompress_len(payload)?;
     if length > MAX_EVENT_BYTES {
-        return Err(format!("the decompressed payload would have {length} bytes; the limit is {MAX_EVENT_BYTES}"));
+        return Err(DecodeError::TooLarge(length));
     }
-    Ok(read(&snap::raw::Decoder::new().decompress_vec(payload).map_err(broken)?))
+    Ok(read(&snap::raw::Decoder::new().decompress_vec(payload)?))
+}
+
+pub(super) fn encoding_of(message: &async_nats::Message) -> Option<&str> {
+    const NAME: HeaderName = HeaderName::from_static(ENCODING);
+    message.headers.as_ref()?.get(NAME).map(HeaderValue::as_str)
 }
 
 #[cfg(test)]
@@ -81,7 +96,7 @@ mod tests {
             assert!(decode(Some(SNAPPY), &compressed[..end], |_| ()).is_err(), "cut at {end}");
         }
         let much = snap::raw::Encoder::new().compress_vec(&vec![7; MAX_EVENT_BYTES + 1]).expect("small");
-        let why = decode(Some(SNAPPY), &much, |_| ()).expect_err("too much");
+        let why = decode(Some(SNAPPY), &much, |_| ()).expect_err("too much").to_string();
         assert!(why.contains("the limit is"), "{why}");
     }
 }

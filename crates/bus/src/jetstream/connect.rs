@@ -2,27 +2,35 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{Client, Event as ClientEvent, ServerError};
+use async_nats::{Client, ConnectError, ConnectOptions, Event as ClientEvent, ServerError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use trimtab_events::internal::input::{Input, InputError};
 
-use super::{Credentials, NatsOptions, NatsSettings, servers};
+use super::options::{Credentials, NatsOptions, NatsSettings};
+use super::servers;
+use crate::error::{refused, unavailable};
 use crate::{BusError, Result};
 
 /// The timeout of one request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many server errors are kept to explain the timeouts that they cause.
 const MAX_REFUSALS: usize = 64;
-/// The client's error when a server closes the connection without a greeting, as one with `handshake_first` does.
-const NO_GREETING: &str = "expected INFO, got nothing";
+/// Advice for TLS failures, by a part of the TLS library's message. The client gives them no kind of their own.
+const TLS_ADVICE: [(&str, &str); 3] = [
+    ("CertificateRequired", "give a client certificate with --tlscert and --tlskey, or cert_file and key_file"),
+    ("InvalidContentType", "if the server has no TLS, remove the TLS settings"),
+    ("invalid peer certificate", "check the host name, and give the server's CA with --tlsca or ca_file"),
+];
 const LOGIN_ADVICE: &str = "check user, password or key. A login is given as user:password@ or token@ in the address, \
                             with --creds, --nkey or --context, or in the configuration";
 
 /// The connection events that explain other failures.
+#[derive(Default)]
 pub(crate) struct ConnectionHealth {
     /// The number of connections made. The server forgets pull requests from earlier connections.
     pub(crate) connections: watch::Sender<u64>,
@@ -30,10 +38,6 @@ pub(crate) struct ConnectionHealth {
 }
 
 impl ConnectionHealth {
-    fn new() -> ConnectionHealth {
-        ConnectionHealth { connections: watch::Sender::new(0), refusals: Mutex::default() }
-    }
-
     fn record_event(&self, event: &ClientEvent) {
         match event {
             ClientEvent::Connected => {
@@ -48,7 +52,7 @@ impl ConnectionHealth {
                     tracing::error!(%error, "NATS reported an error");
                 }
                 if let ServerError::Other(text) = error {
-                    let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut refusals = self.refusals.lock();
                     refusals.push_back((Instant::now(), text.clone()));
                     if refusals.len() > MAX_REFUSALS {
                         refusals.pop_front();
@@ -64,7 +68,7 @@ impl ConnectionHealth {
     /// reports the reason separately, with the subject.
     pub(crate) fn refusal(&self, subject: &str, since: Instant) -> Option<String> {
         let subject = format!("\"{}\"", subject.to_lowercase());
-        let refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = self.refusals.lock();
         let found = refusals.iter().rev().find(|(at, text)| *at >= since && text.to_lowercase().contains(&subject));
         found.map(|(_, text)| format!("{text}; give this user the permission, or use the user of another role"))
     }
@@ -105,27 +109,35 @@ impl Connection {
     async fn open_at_least(settings: &NatsSettings, minor: i64, needed_by: &str) -> Result<Connection> {
         let options = &settings.options;
         let wants_tls = options.tls.required || options.servers.iter().any(|url| url.trim().starts_with("tls://"));
-        let connection = match Connection::attempt(options, settings.tls_first).await {
-            Err(BusError::Unavailable { why, .. }) if why.contains(NO_GREETING) && wants_tls && !settings.tls_first => {
-                tracing::info!("no greeting from NATS; retrying with TLS first (set tls_first to skip this wait)");
-                Connection::attempt(options, true).await
+        let (what, addresses) = (options.connect_description(), servers::parse(options)?);
+        let mut tls_first = settings.tls_first;
+        loop {
+            let health = Arc::new(ConnectionHealth::default());
+            let connect = Connection::client_options(options, Arc::clone(&health), &what).await?;
+            let connect = if tls_first { connect.tls_first() } else { connect };
+            match connect.max_reconnects(options.brief.then_some(addresses.len())).connect(addresses.clone()).await {
+                Ok(client) => {
+                    servers::require_version(&client, minor, needed_by, &what)?;
+                    return Ok(Connection { client, health, tls_first });
+                }
+                Err(error) if wants_tls && !tls_first && lacks_greeting(&error) => {
+                    tracing::info!("no greeting from NATS; retrying with TLS first (set tls_first to skip this wait)");
+                    tls_first = true;
+                }
+                Err(error) => return Err(connect_error(what, &error, tls_first)),
             }
-            other => other,
-        }?;
-        servers::require_version(&connection.client, minor, needed_by)
-            .map_err(|why| BusError::Refused { what: options.connect_description(), why })?;
-        Ok(connection)
+        }
     }
 
-    async fn attempt(options: &NatsOptions, tls_first: bool) -> Result<Connection> {
-        let what = options.connect_description();
-        let addresses = servers::parse(&options.url()).map_err(|why| BusError::Refused { what: what.clone(), why })?;
-        let health = Arc::new(ConnectionHealth::new());
-        let callback_health = Arc::clone(&health);
-        let connect = with_credentials(options, &what)
+    async fn client_options(
+        options: &NatsOptions,
+        health: Arc<ConnectionHealth>,
+        what: &str,
+    ) -> Result<ConnectOptions> {
+        let connect = with_credentials(options, what)
             .await?
             .event_callback(move |event| {
-                callback_health.record_event(&event);
+                health.record_event(&event);
                 async {}
             })
             .reconnect_delay_callback(reconnect_delay)
@@ -134,16 +146,12 @@ impl Connection {
             // Subjects consist of validated tokens only; see `validate::event`.
             .skip_subject_validation(true)
             .subscription_capacity(65_536)
-            .max_reconnects(options.brief.then_some(addresses.len()))
             .name(&options.name);
-        let connect = with_tls(connect, options, &what).await?;
-        let connect = if tls_first { connect.tls_first() } else { connect };
-        let connect = match &options.inbox_prefix {
+        let connect = with_tls(connect, options, what).await?;
+        Ok(match &options.inbox_prefix {
             Some(prefix) => connect.custom_inbox_prefix(prefix),
             None => connect,
-        };
-        let client = connect.connect(addresses).await.map_err(|e| connect_error(what, &e, tls_first))?;
-        Ok(Connection { client, health, tls_first })
+        })
     }
 
     /// Whether the TLS handshake came before the server's greeting, as configured or detected.
@@ -158,16 +166,13 @@ impl Connection {
     }
 }
 
-async fn with_credentials(options: &NatsOptions, what: &str) -> Result<async_nats::ConnectOptions> {
-    let connect = async_nats::ConnectOptions::new();
-    let unreadable = |path: &PathBuf, e: std::io::Error| BusError::Refused {
-        what: what.to_owned(),
-        why: format!("cannot use the credentials in {}: {e}", path.display()),
+async fn with_credentials(options: &NatsOptions, what: &str) -> Result<ConnectOptions> {
+    let connect = ConnectOptions::new();
+    let unreadable = |path: &PathBuf, e: std::io::Error| {
+        refused(what, format!("cannot use the credentials in {}: {e}", path.display()))
     };
     let credentials = match &options.credentials {
-        Credentials::None => {
-            Credentials::from_url(&options.url()).map_err(|why| BusError::Refused { what: what.to_owned(), why })?
-        }
+        Credentials::None => Credentials::from_url(&options.url()).map_err(|why| refused(what, why))?,
         given => given.clone(),
     };
     let secret = |path| read_input(path, what, |path| Input::Secret.read_text(path));
@@ -189,16 +194,12 @@ async fn read_input<T: Send + 'static>(
     what: &str,
     read: fn(&Path) -> std::result::Result<T, InputError>,
 ) -> Result<T> {
-    let (path, refused) = (path.to_owned(), |why| BusError::Refused { what: what.to_owned(), why });
-    let result = tokio::task::spawn_blocking(move || read(&path)).await.map_err(|e| refused(e.to_string()))?;
-    result.map_err(|e| refused(e.to_string()))
+    let path = path.to_owned();
+    let result = tokio::task::spawn_blocking(move || read(&path)).await.map_err(|e| refused(what, e))?;
+    result.map_err(|e| refused(what, e))
 }
 
-async fn with_tls(
-    mut connect: async_nats::ConnectOptions,
-    options: &NatsOptions,
-    what: &str,
-) -> Result<async_nats::ConnectOptions> {
+async fn with_tls(mut connect: ConnectOptions, options: &NatsOptions, what: &str) -> Result<ConnectOptions> {
     let tls = &options.tls;
     // The client opens these files on every connection, and reports a missing one without its name.
     let pem = |path| read_input(path, what, |path| Input::Pem.plain_file(path));
@@ -209,40 +210,33 @@ async fn with_tls(
         (Some(cert), Some(key)) => connect = connect.add_client_certificate(pem(cert).await?, pem(key).await?),
         (None, None) => {}
         _ => {
-            let why =
-                "a client certificate needs both a certificate file and a key file, but only one is given".to_owned();
-            return Err(BusError::Refused { what: what.to_owned(), why });
+            let why = "a client certificate needs both a certificate file and a key file, but only one is given";
+            return Err(refused(what, why));
         }
     }
     Ok(connect.require_tls(tls.required))
 }
 
-fn connect_error(what: String, error: &async_nats::ConnectError, tls_first: bool) -> BusError {
+/// Whether the server closed the connection without a greeting, as one with `handshake_first` does. The client has no
+/// error kind for that.
+fn lacks_greeting(error: &ConnectError) -> bool {
+    format_error_chain(error).contains("expected INFO, got nothing")
+}
+
+fn connect_error(what: String, error: &ConnectError, tls_first: bool) -> BusError {
     use async_nats::ConnectErrorKind as Kind;
     let why = format_error_chain(error);
     match error.kind() {
-        Kind::Authentication | Kind::AuthorizationViolation => {
-            BusError::Refused { what, why: format!("{why}; {LOGIN_ADVICE}") }
+        Kind::Authentication | Kind::AuthorizationViolation => refused(what, format!("{why}; {LOGIN_ADVICE}")),
+        Kind::Tls => refused(what, format!("{why}; check the certificates on both sides")),
+        Kind::ServerParse => refused(what, why),
+        _ if !tls_first && lacks_greeting(error) => {
+            unavailable(what, format!("{why}; if the server has handshake_first, give --tlsfirst or set tls_first"))
         }
-        Kind::Tls => BusError::Refused { what, why: format!("{why}; check the certificates on both sides") },
-        Kind::ServerParse => BusError::Refused { what, why },
-        _ if why.contains(NO_GREETING) && !tls_first => {
-            let why = format!("{why}; if the server has handshake_first, give --tlsfirst or set tls_first");
-            BusError::Unavailable { what, why }
-        }
-        _ if why.contains("CertificateRequired") => {
-            let why =
-                format!("{why}; give a client certificate with --tlscert and --tlskey, or cert_file and key_file");
-            BusError::Unavailable { what, why }
-        }
-        _ if why.contains("InvalidContentType") => {
-            BusError::Unavailable { what, why: format!("{why}; if the server has no TLS, remove the TLS settings") }
-        }
-        _ if why.contains("invalid peer certificate") => {
-            let why = format!("{why}; check the host name, and give the server's CA with --tlsca or ca_file");
-            BusError::Unavailable { what, why }
-        }
-        _ => BusError::Unavailable { what, why },
+        _ => match TLS_ADVICE.iter().find(|(symptom, _)| why.contains(symptom)) {
+            Some((_, advice)) => unavailable(what, format!("{why}; {advice}")),
+            None => unavailable(what, why),
+        },
     }
 }
 

@@ -10,17 +10,16 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use trimtab_events::Event;
 
-use super::DeadLetterStats;
 use super::compression;
 use super::connect::format_error_chain;
-use super::link::{Empty, Link};
+use super::link::Link;
 use super::publish::{PublishWindow, publish_with_retry};
-use super::pull::PulledMessage;
 use super::stored_message::StoredMessage;
 use super::streams::{ADVISORIES, DEAD_LETTERS, JANITOR, stream_of};
 use crate::dead_letter::{format_payload, max_deliver_reason};
+use crate::error::unavailable;
 use crate::validate::is_token;
-use crate::{BusError, DeadLetter, Result, Role};
+use crate::{DeadLetter, Result, Role};
 
 /// Longer reasons are truncated.
 const MAX_REASON_BYTES: usize = 4 * 1024;
@@ -32,6 +31,15 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENT_READS: usize = 32;
 /// The most advisories that one janitor pass handles.
 const ADVISORIES_PER_PASS: usize = 1_000;
+
+/// The number of dead letters, and the server's time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeadLetterStats {
+    /// The number of dead letters.
+    pub dead: u64,
+    /// The clock of the server that replied. Servers before 2.10 do not report it.
+    pub clock: Option<std::time::SystemTime>,
+}
 
 /// The dead-letter stream.
 pub(super) struct DeadLetters {
@@ -88,8 +96,7 @@ impl DeadLetters {
     /// Reads the newest `limit` dead letters, oldest first.
     pub(super) async fn read(&self, limit: usize) -> Result<Vec<DeadLetter>> {
         let what = "read dead letters";
-        let info = self.link.api::<Info>(what, &format!("STREAM.INFO.{DEAD_LETTERS}"), &Empty {}).await?;
-        let state = info.map_err(|e| BusError::Refused { what: what.to_owned(), why: e.to_string() })?.state;
+        let state = self.link.read_stream::<Info>(what, DEAD_LETTERS).await?.state;
         let mut dead_letters: Vec<DeadLetter> = stream::iter((state.first_sequence.max(1)..=state.last_sequence).rev())
             .map(|sequence| self.link.raw_message(what, DEAD_LETTERS, sequence))
             .buffered(CONCURRENT_READS)
@@ -112,9 +119,7 @@ impl DeadLetters {
             state: State,
             ts: Option<jiff::Timestamp>,
         }
-        let what = "count dead letters";
-        let info = self.link.api::<StreamInfo>(what, &format!("STREAM.INFO.{DEAD_LETTERS}"), &Empty {}).await?;
-        let info = info.map_err(|e| BusError::Refused { what: what.to_owned(), why: e.to_string() })?;
+        let info: StreamInfo = self.link.read_stream("count dead letters", DEAD_LETTERS).await?;
         Ok(DeadLetterStats { dead: info.state.messages, clock: info.ts.and_then(|ts| ts.try_into().ok()) })
     }
 
@@ -132,20 +137,15 @@ impl DeadLetters {
         }
         let what = format!("delete dead letter {id}");
         let request = serde_json::json!({ "seq": id.parse::<u64>().unwrap_or_default(), "no_erase": true });
-        let answer =
-            self.link.api::<serde_json::Value>(&what, &format!("STREAM.MSG.DELETE.{DEAD_LETTERS}"), &request).await?;
-        answer.map(|_| true).map_err(|e| BusError::Refused { what, why: e.to_string() })
+        self.link.call::<serde_json::Value>(&what, &format!("STREAM.MSG.DELETE.{DEAD_LETTERS}"), &request).await?;
+        Ok(true)
     }
 }
 
 /// Makes `text` fit a header: one line of at most [`MAX_REASON_BYTES`].
 fn to_header_value(text: &str) -> String {
     let mut line: String = text.split(['\r', '\n']).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
-    let mut end = line.len().min(MAX_REASON_BYTES);
-    while !line.is_char_boundary(end) {
-        end -= 1;
-    }
-    line.truncate(end);
+    line.truncate(line.floor_char_boundary(MAX_REASON_BYTES));
     line
 }
 
@@ -166,27 +166,25 @@ fn to_dead_letter(stored: &StoredMessage) -> DeadLetter {
 pub(super) async fn dead_letter(
     dead_letters: &DeadLetters,
     role: Role,
-    pulled: &PulledMessage,
+    message: async_nats::Message,
+    sequence: u64,
     tries: u64,
     why: String,
 ) -> Result<()> {
     let what = format!("dead-letter an event of {}", stream_of(role));
-    let id = deduplication_id(stream_of(role), pulled.sequence);
-    let bytes = original_payload(super::encoding_of(&pulled.message), &pulled.message.payload);
+    let id = deduplication_id(stream_of(role), sequence);
+    let bytes = original_payload(compression::encoding_of(&message), &message.payload);
     dead_letters.write(DeadLetterHeaders { role: role.name(), why: &why, tries, id }, &bytes).await?;
-    let message = Message { message: pulled.message.clone(), context: dead_letters.link.context.clone() };
-    message.double_ack_with(AckKind::Term).await.map_err(|e| BusError::Unavailable {
-        what,
-        why: format!("the dead letter is stored, but the event will be redelivered: {e}"),
-    })
+    let message = Message { message, context: dead_letters.link.context.clone() };
+    message
+        .double_ack_with(AckKind::Term)
+        .await
+        .map_err(|e| unavailable(what, format!("the dead letter is stored, but the event will be redelivered: {e}")))
 }
 
 /// Decompresses a payload so that operators can read it. One that cannot be decompressed is returned unchanged.
-fn original_payload(encoding: Option<&str>, payload: &Bytes) -> Bytes {
-    match encoding {
-        Some(_) => compression::decode(encoding, payload, Bytes::copy_from_slice).unwrap_or_else(|_| payload.clone()),
-        None => payload.clone(),
-    }
+fn original_payload(encoding: Option<&str>, payload: &[u8]) -> Bytes {
+    compression::decode(encoding, payload, Bytes::copy_from_slice).unwrap_or_else(|_| Bytes::copy_from_slice(payload))
 }
 
 fn deduplication_id(stream: &str, sequence: u64) -> String {
@@ -206,26 +204,25 @@ struct Advisory {
 pub(super) async fn janitor_pass(dead_letters: &DeadLetters) -> Result<u64> {
     let link = &dead_letters.link;
     let what = format!("read {ADVISORIES}");
-    let unavailable = |why: String| BusError::Unavailable { what: what.clone(), why };
     let consumer = link
         .context
         .get_consumer_from_stream::<async_nats::jetstream::consumer::pull::Config, _, _>(JANITOR, ADVISORIES)
         .await
-        .map_err(|e| unavailable(format_error_chain(&e)))?;
+        .map_err(|e| unavailable(&what, format_error_chain(&e)))?;
     let mut batch = consumer
         .fetch()
         .max_messages(ADVISORIES_PER_PASS)
         .messages()
         .await
-        .map_err(|e| unavailable(format_error_chain(&e)))?;
+        .map_err(|e| unavailable(&what, format_error_chain(&e)))?;
     let mut moved = 0;
     while let Some(message) = batch.next().await {
-        let message = message.map_err(|e| unavailable(e.to_string()))?;
+        let message = message.map_err(|e| unavailable(&what, e))?;
         match serde_json::from_slice::<Advisory>(&message.payload) {
             Ok(advisory) => moved += u64::from(handle_advisory(dead_letters, &advisory).await?),
             Err(error) => tracing::error!(%error, "skipping an invalid advisory"),
         }
-        message.double_ack().await.map_err(|e| unavailable(e.to_string()))?;
+        message.double_ack().await.map_err(|e| unavailable(&what, e))?;
     }
     Ok(moved)
 }
@@ -243,7 +240,7 @@ async fn handle_advisory(dead_letters: &DeadLetters, advisory: &Advisory) -> Res
     };
     let id = deduplication_id(stream, *stream_seq);
     let meta = DeadLetterHeaders { role: role.name(), why: &max_deliver_reason(*deliveries), tries: *deliveries, id };
-    let bytes = original_payload(stored.header(compression::ENCODING), &Bytes::copy_from_slice(&stored.payload));
+    let bytes = original_payload(stored.header(compression::ENCODING), &stored.payload);
     dead_letters.write(meta, &bytes).await?;
     if role != Role::Audit {
         let request = serde_json::json!({ "seq": stream_seq, "no_erase": true });

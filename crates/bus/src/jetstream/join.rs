@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::queues::{self, WORK_ROLES};
-use super::streams::{self, lane_consumer};
-use super::{JetStream, registry, split};
+use super::bus::JetStream;
+use super::differences::compare_consumer;
+use super::queues;
+use super::streams::{self, WORK_ROLES, lane_consumer};
+use super::{registry, split};
 use crate::{BusError, Result, Role, validate};
 
 impl JetStream {
@@ -57,7 +59,7 @@ impl JetStream {
         let (link, settings) = (&self.link, &self.settings);
         if let Some(shared) = queues::shared(link, role).await? {
             let wanted = streams::consumer_of(settings, role, None);
-            return streams::compare_consumer(streams::stream_of(role), &shared.parsed_config()?, &wanted, false);
+            return compare_consumer(streams::stream_of(role), &shared.parsed_config()?, &wanted, false);
         }
         let mut has_queue = false;
         for target in targets {

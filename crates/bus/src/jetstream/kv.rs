@@ -8,8 +8,8 @@
 
 mod expiry;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::HeaderMap;
@@ -17,15 +17,17 @@ use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, Stor
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::expiry::ObservedLeases;
 use super::connect::jitter;
+use super::ensure::{SetupResult, ensure_stream};
 use super::link::Link;
+use super::options::{NatsOptions, NatsSettings, max_bytes};
 use super::publish::Attempt;
 use super::stored_message::StoredMessage;
-use super::streams::ensure_stream;
-use super::{NatsOptions, NatsSettings, max_bytes};
+use crate::error::{conflict, refused, unavailable};
 use crate::internal::{PROTECTED, PROTECTION_RECORDS};
 use crate::{BusError, Document, Expect, Lease, Result, Store, validate};
 
@@ -64,12 +66,6 @@ struct Inner {
     leases: ObservedLeases,
 }
 
-/// The result of a conditional write.
-enum WriteResult {
-    At(u64),
-    WrongSequence,
-}
-
 /// The bucket whose stream has the documents of `bucket`, and the start of their names in it.
 fn location_of(bucket: &str) -> (&str, &str) {
     // No valid key starts with this, so a listing of the protections skips the records, also in release 0.1.0.
@@ -83,26 +79,13 @@ fn stream_of(bucket: &str) -> String {
 /// The subject of a validated key.
 fn subject_of(bucket: &str, key: &str) -> String {
     let (bucket, prefix) = location_of(bucket);
-    let mut subject = format!("$KV.tt_{bucket}.{prefix}");
-    subject.extend(key.chars().map(|c| match c {
-        '/' => '.',
-        '.' => '=',
-        other => other,
-    }));
-    subject
+    format!("$KV.tt_{bucket}.{prefix}{}", key.replace('.', "=").replace('/', "."))
 }
 
 /// The key of a subject, or `None` if it is not a valid trimtab key.
 fn key_of(bucket: &str, subject: &str) -> Option<String> {
     let name = subject.strip_prefix("$KV.tt_")?.strip_prefix(bucket)?.strip_prefix('.')?;
-    let key: String = name
-        .chars()
-        .map(|c| match c {
-            '.' => '/',
-            '=' => '.',
-            other => other,
-        })
-        .collect();
+    let key = name.replace('.', "/").replace('=', ".");
     validate::key(bucket, &key).is_ok().then_some(key)
 }
 
@@ -129,10 +112,6 @@ pub(crate) fn config(bucket: &str, replicas: usize, bytes: u64) -> Config {
     }
 }
 
-fn conflict(bucket: &str, key: &str) -> BusError {
-    BusError::Conflict { bucket: bucket.to_owned(), key: key.to_owned() }
-}
-
 /// Formats a TTL in whole seconds, as the server requires. Rounds up, so that a lease never expires early.
 fn ttl_text(ttl: Duration) -> String {
     let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
@@ -145,10 +124,9 @@ fn is_tombstone(stored: &StoredMessage) -> bool {
 }
 
 fn tombstone_headers(age: Duration) -> HeaderMap {
-    let mut headers = HeaderMap::new();
+    let mut headers = ttl_headers(age);
     headers.insert(OPERATION, "PURGE");
     headers.insert("Nats-Rollup", "sub");
-    headers.insert(TTL, ttl_text(age));
     headers
 }
 
@@ -193,7 +171,7 @@ impl KvStore {
     /// # Errors
     /// [`BusError::Refused`], with a list of differences, if an existing bucket has the wrong configuration.
     pub async fn setup(&self, buckets: &[&str]) -> Result<()> {
-        self.ensure(buckets, true).await
+        Ok(self.ensure(buckets, true).await?)
     }
 
     /// Checks these buckets and the lease bucket without creating any.
@@ -201,10 +179,10 @@ impl KvStore {
     /// # Errors
     /// [`BusError::Refused`] if a bucket is missing or has the wrong configuration.
     pub async fn verify(&self, buckets: &[&str]) -> Result<()> {
-        self.ensure(buckets, false).await
+        Ok(self.ensure(buckets, false).await?)
     }
 
-    async fn ensure(&self, buckets: &[&str], create: bool) -> Result<()> {
+    pub(super) async fn ensure(&self, buckets: &[&str], create: bool) -> SetupResult<()> {
         for bucket in buckets {
             validate::bucket(bucket)?;
         }
@@ -214,18 +192,14 @@ impl KvStore {
         Ok(())
     }
 
-    fn ready(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
-        self.inner.ready.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Creates the bucket if that is enabled. Otherwise no check is needed: access to a missing bucket fails by itself.
     async fn prepare(&self, bucket: &str) -> Result<()> {
         let bucket = location_of(bucket).0;
-        if !self.inner.create || self.ready().contains(bucket) {
+        if !self.inner.create || self.inner.ready.lock().contains(bucket) {
             return Ok(());
         }
         ensure_stream(&self.inner.link, &self.config(bucket), true, false).await?;
-        self.ready().insert(bucket.to_owned());
+        self.inner.ready.lock().insert(bucket.to_owned());
         Ok(())
     }
 
@@ -236,24 +210,23 @@ impl KvStore {
         let found = self.inner.link.get_message(&what, &stream_of(bucket), &which).await;
         if found.is_err() {
             // The bucket may have been deleted. The next access checks and recreates it.
-            self.ready().remove(location_of(bucket).0);
+            self.inner.ready.lock().remove(location_of(bucket).0);
         }
         found
     }
 
-    /// Writes a key, if `expected` is `None` or equals the key's last sequence.
+    /// Writes a key, if `expected` is `None` or equals the key's last sequence. Returns the new revision if so.
     async fn write(
         &self,
         bucket: &str,
         key: &str,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         value: Bytes,
         expected: Option<u64>,
-    ) -> Result<WriteResult> {
+    ) -> Result<Option<u64>> {
         self.prepare(bucket).await?;
         let what = || format!("write document {bucket}/{key}");
         let write_id = uuid::Uuid::now_v7().to_string();
-        let mut headers = headers;
         headers.insert(WRITE_ID, write_id.as_str());
         if let Some(expected) = expected {
             headers.insert(async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, expected.to_string());
@@ -264,20 +237,20 @@ impl KvStore {
         let mut may_be_stored = false;
         loop {
             match self.inner.link.attempt(&subject, headers.clone(), value.clone()).await {
-                Attempt::Stored { sequence, .. } => return Ok(WriteResult::At(sequence)),
+                Attempt::Stored { sequence, .. } => return Ok(Some(sequence)),
                 Attempt::WrongSequence => {
                     // The conflict may be with an earlier attempt of this write whose acknowledgement was lost.
                     let found = if may_be_stored { self.last(bucket, key).await? } else { None };
                     let ours = found.filter(|found| found.header(WRITE_ID) == Some(write_id.as_str()));
-                    return Ok(ours.map_or(WriteResult::WrongSequence, |found| WriteResult::At(found.sequence)));
+                    return Ok(ours.map(|found| found.sequence));
                 }
                 Attempt::Full => return Err(BusError::Full { queue: stream_of(bucket) }),
-                Attempt::Permanent(why) => return Err(BusError::Refused { what: what(), why }),
+                Attempt::Permanent(why) => return Err(refused(what(), why)),
                 Attempt::Transient(why) => {
                     may_be_stored = true;
                     if Instant::now() >= deadline {
-                        self.ready().remove(location_of(bucket).0);
-                        return Err(BusError::Unavailable { what: what(), why });
+                        self.inner.ready.lock().remove(location_of(bucket).0);
+                        return Err(unavailable(what(), why));
                     }
                     sleep(delay / 2 + jitter(delay / 2)).await;
                     delay = (delay * 2).min(Duration::from_secs(1));
@@ -301,9 +274,7 @@ impl KvStore {
     async fn create(&self, bucket: &str, key: &str, headers: HeaderMap, value: Bytes) -> Result<Option<u64>> {
         let mut expected = 0;
         for _ in 0..MAX_ATTEMPTS {
-            if let WriteResult::At(revision) =
-                self.write(bucket, key, headers.clone(), value.clone(), Some(expected)).await?
-            {
+            if let Some(revision) = self.write(bucket, key, headers.clone(), value.clone(), Some(expected)).await? {
                 return Ok(Some(revision));
             }
             expected = match self.last(bucket, key).await? {
@@ -318,22 +289,21 @@ impl KvStore {
     async fn remove(&self, bucket: &str, key: &str, expect: Expect) -> Result<()> {
         for _ in 0..MAX_ATTEMPTS {
             let found = self.last(bucket, key).await?.filter(|found| !is_tombstone(found));
-            let sequence = match (found.map(|found| found.sequence), expect) {
-                (None, Expect::Revision(_)) | (Some(_), Expect::Absent) => return Err(conflict(bucket, key)),
-                (None, _) => return Ok(()),
-                (Some(found), Expect::Revision(wanted)) if found != wanted => return Err(conflict(bucket, key)),
-                (Some(found), _) => found,
-            };
+            let found = found.map(|found| found.sequence);
+            if !expect.holds(found) {
+                return Err(conflict(bucket, key));
+            }
+            let Some(sequence) = found else { return Ok(()) };
             match self.write(bucket, key, tombstone_headers(TOMBSTONE_TTL), Bytes::new(), Some(sequence)).await? {
-                WriteResult::At(_) => return Ok(()),
-                WriteResult::WrongSequence if expect == Expect::Anything => {}
-                WriteResult::WrongSequence => return Err(conflict(bucket, key)),
+                Some(_) => return Ok(()),
+                None if expect == Expect::Anything => {}
+                None => return Err(conflict(bucket, key)),
             }
         }
-        Err(BusError::Unavailable {
-            what: format!("delete document {bucket}/{key}"),
-            why: format!("the document was modified concurrently in each of {MAX_ATTEMPTS} attempts"),
-        })
+        Err(unavailable(
+            format!("delete document {bucket}/{key}"),
+            format!("the document was modified concurrently in each of {MAX_ATTEMPTS} attempts"),
+        ))
     }
 
     /// The first `most` keys with this prefix after `after`, including deleted ones. The server returns all keys under
@@ -343,29 +313,15 @@ impl KvStore {
         let filter = subject_of(bucket, whole_parts) + ">";
         let what = format!("list documents of {bucket} with prefix {prefix:?}");
         let mut keys = BTreeSet::new();
-        let mut offset = 0;
-        loop {
-            let request = serde_json::json!({ "subjects_filter": filter, "offset": offset });
-            let subject = format!("STREAM.INFO.{}", stream_of(bucket));
-            let page = self.inner.link.api::<SubjectsPage>(&what, &subject, &request).await?;
-            let page = page.map_err(|e| BusError::Refused { what: what.clone(), why: e.to_string() })?;
-            let subjects = page.state.subjects.unwrap_or_default();
-            if subjects.is_empty() {
-                return Ok(keys);
+        let is_wanted = |key: &String| key.starts_with(prefix) && after.is_none_or(|after| key.as_str() > after);
+        let add = |subject: &str| {
+            keys.extend(key_of(bucket, subject).filter(is_wanted));
+            if keys.len() > most {
+                keys.pop_last();
             }
-            offset += subjects.len();
-            for key in subjects.keys().filter_map(|subject| key_of(bucket, subject)) {
-                if key.starts_with(prefix) && after.is_none_or(|after| key.as_str() > after) {
-                    keys.insert(key);
-                    if keys.len() > most {
-                        keys.pop_last();
-                    }
-                }
-            }
-            if offset >= page.total {
-                return Ok(keys);
-            }
-        }
+        };
+        self.inner.link.subjects(&what, &stream_of(bucket), &filter, add).await?;
+        Ok(keys)
     }
 
     async fn list_documents(
@@ -403,31 +359,17 @@ impl KvStore {
     }
 }
 
-#[derive(serde::Deserialize)]
-struct SubjectsPage {
-    #[serde(default)]
-    total: usize,
-    state: Subjects,
-}
-
-#[derive(serde::Deserialize)]
-struct Subjects {
-    subjects: Option<HashMap<String, u64>>,
-}
-
 impl Store for KvStore {
     fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> BoxFuture<'a, Result<Option<Document>>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             self.document(bucket, key.to_owned()).await
         })
     }
 
     fn put<'a>(&'a self, bucket: &'a str, key: &'a str, value: &'a [u8], expect: Expect) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             validate::value(bucket, key, value)?;
             let value = Bytes::copy_from_slice(value);
             let expected = match expect {
@@ -438,17 +380,13 @@ impl Store for KvStore {
                 Expect::Anything => None,
                 Expect::Revision(revision) => Some(revision),
             };
-            match self.write(bucket, key, HeaderMap::new(), value, expected).await? {
-                WriteResult::At(revision) => Ok(revision),
-                WriteResult::WrongSequence => Err(conflict(bucket, key)),
-            }
+            self.write(bucket, key, HeaderMap::new(), value, expected).await?.ok_or_else(|| conflict(bucket, key))
         })
     }
 
     fn delete<'a>(&'a self, bucket: &'a str, key: &'a str, expect: Expect) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
-            validate::key(bucket, key)?;
+            validate::document(bucket, key)?;
             self.remove(bucket, key, expect).await
         })
     }
@@ -461,7 +399,6 @@ impl Store for KvStore {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Document>>> {
         Box::pin(async move {
-            validate::bucket(bucket)?;
             validate::prefix(bucket, prefix)?;
             self.list_documents(bucket, prefix, after, limit).await
         })
@@ -483,13 +420,9 @@ impl Store for KvStore {
         Box::pin(async move {
             validate::lease(&lease.name, holder)?;
             let value = Bytes::copy_from_slice(holder.as_bytes());
-            match self.write(LEASES, &lease.name, ttl_headers(lease.ttl), value, Some(lease.revision)).await? {
-                WriteResult::At(revision) => {
-                    lease.revision = revision;
-                    Ok(())
-                }
-                WriteResult::WrongSequence => Err(conflict(LEASES, &lease.name)),
-            }
+            let written = self.write(LEASES, &lease.name, ttl_headers(lease.ttl), value, Some(lease.revision)).await?;
+            lease.revision = written.ok_or_else(|| conflict(LEASES, &lease.name))?;
+            Ok(())
         })
     }
 

@@ -10,9 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::NatsSettings;
 use super::connect::{Connection, ConnectionHealth, REQUEST_TIMEOUT, format_error_chain};
-use crate::{BusError, Result};
+use super::options::NatsSettings;
+use crate::Result;
+use crate::error::{refused, unavailable};
 
 /// How long a request is retried after transient failures such as a leader election or a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,6 +63,21 @@ impl Link {
         }
     }
 
+    /// [`Link::api`] for a call whose error reply is a refusal.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        subject: &str,
+        body: &impl Serialize,
+    ) -> Result<T> {
+        self.api(what, subject, body).await?.map_err(|error| refused(what, error))
+    }
+
+    /// Reads the configuration and state of a stream that must exist.
+    pub(crate) async fn read_stream<T: DeserializeOwned>(&self, what: &str, stream: &str) -> Result<T> {
+        self.call(what, &format!("STREAM.INFO.{stream}"), &Empty {}).await
+    }
+
     /// Calls the JetStream API and retries transient failures. The inner error is the server's reply.
     pub(crate) async fn api<T: DeserializeOwned>(
         &self,
@@ -84,7 +100,7 @@ impl Link {
                 Err(e) => self.request_error(what, subject, started, &e)?,
             };
             if started.elapsed() > RETRY_TIMEOUT {
-                return Err(BusError::Unavailable { what: what.to_owned(), why });
+                return Err(unavailable(what, why));
             }
             tokio::time::sleep(delay).await;
             delay = (delay * 2).min(Duration::from_secs(2));
@@ -96,7 +112,7 @@ impl Link {
         let subjects = [self.api_subject(subject), format!("$JS.API.{subject}")];
         match error.kind() {
             RequestErrorKind::TimedOut => match subjects.iter().find_map(|sent| self.health.refusal(sent, started)) {
-                Some(why) => Err(BusError::Refused { what: what.to_owned(), why }),
+                Some(why) => Err(refused(what, why)),
                 None => Ok(format!("no answer within {REQUEST_TIMEOUT:?}")),
             },
             RequestErrorKind::NoResponders => Ok(format!(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use trimtab_events::secret::SecretUrl;
 
 use crate::BusOptions;
+use crate::internal::signed;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -185,7 +186,7 @@ impl Default for BusSizes {
 
 /// Converts a size to a stream's `max_bytes`, with a minimum of 1 MiB. The server would read 0 as unlimited.
 pub(crate) fn max_bytes(bytes: u64) -> i64 {
-    i64::try_from(bytes.max(MIB)).unwrap_or(i64::MAX)
+    signed(bytes.max(MIB))
 }
 
 #[cfg(test)]

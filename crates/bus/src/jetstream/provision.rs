@@ -3,15 +3,18 @@
 use async_nats::jetstream::stream::Config;
 use serde::de::IgnoredAny;
 
+use super::bus::JetStream;
 use super::capacity::{self, ADVICE, Requirements};
+use super::ensure::{self, SetupError};
 use super::link::{Empty, Link};
-use super::{JetStream, registry, streams};
+use super::{registry, setup, streams};
+use crate::error::refused;
 use crate::{BusError, Result};
 
 impl JetStream {
     /// What the streams, the consumers, these buckets and the lease bucket need from the account.
     pub fn requirements(&self, buckets: &[&str]) -> Requirements {
-        Requirements::of(&self.settings, &streams::with_buckets(&self.settings, buckets))
+        Requirements::of(&self.settings, &setup::with_buckets(&self.settings, buckets))
     }
 
     /// Creates the missing streams, consumers and buckets after checking the account's limits. If several
@@ -28,21 +31,21 @@ impl JetStream {
         settings.targets.sort();
         settings.targets.dedup();
         let settings = &settings;
-        let missing = capacity::check(link, settings, &streams::with_buckets(settings, buckets)).await?;
+        let missing = capacity::check(link, settings, &setup::with_buckets(settings, buckets)).await?;
         let created = async {
-            streams::create(link, settings, true).await?;
-            self.store().setup(buckets).await
+            setup::create(link, settings, true).await?;
+            self.store().ensure(buckets, true).await
         };
         match created.await {
-            Err(BusError::Refused { what, mut why }) if !missing.is_empty() && what.starts_with("create ") => {
+            Err(SetupError::Creation(BusError::Refused { what, mut why })) if !missing.is_empty() => {
                 why += &format!(". The bus needs {}; if that does not fit, {ADVICE}", self.requirements(buckets));
                 why += &match delete_empty(link, &missing).await.as_slice() {
                     [] => ". No new stream was left behind".to_owned(),
                     left => format!(". These new streams could not be deleted again: {}", left.join(", ")),
                 };
-                Err(BusError::Refused { what, why })
+                Err(refused(what, why))
             }
-            other => other,
+            other => Ok(other?),
         }
     }
 }
@@ -51,14 +54,14 @@ impl JetStream {
 async fn delete_empty<'a>(link: &Link, created: &'a [Config]) -> Vec<&'a str> {
     let mut left = Vec::new();
     for Config { name, max_bytes, .. } in created {
-        let gone = match streams::stream_info(link, name).await {
+        let gone = match ensure::stream_info(link, name).await {
             // Another process created this one meanwhile.
             Ok(Ok(info)) if info.config.max_bytes != *max_bytes => true,
             Ok(Ok(info)) if info.state.messages == 0 => {
                 let (what, subject) = (format!("delete stream {name}"), format!("STREAM.DELETE.{name}"));
                 matches!(link.api::<IgnoredAny>(&what, &subject, &Empty {}).await, Ok(Ok(_)))
             }
-            Ok(Err(error)) => streams::is_absent(&error),
+            Ok(Err(error)) => ensure::is_absent(&error),
             _ => false,
         };
         if !gone {

@@ -1,11 +1,11 @@
 //! Publishes to a stream, with retries for transient failures and backpressure when the stream is full.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::header::HeaderName;
 use async_nats::{HeaderMap, HeaderValue, Request, RequestErrorKind};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -13,6 +13,7 @@ use trimtab_events::Event;
 
 use super::connect::{REQUEST_TIMEOUT, format_error_chain, jitter};
 use super::link::{ApiError, Link};
+use crate::error::{refused, unavailable};
 use crate::{BusError, Published, Result, Role};
 
 /// "maximum messages exceeded", "maximum bytes exceeded" and "maximum messages per subject exceeded" share this code.
@@ -50,15 +51,10 @@ impl PublishWindow {
         PublishWindow { most, permits: Semaphore::new(most), state: Mutex::new(state) }
     }
 
-    fn state(&self) -> MutexGuard<'_, WindowState> {
-        // No holder of this lock can panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for a permit. Returns `None` if there is none before the deadline.
     async fn enter(&self, deadline: Instant) -> Option<SemaphorePermit<'_>> {
         loop {
-            let paused_until = self.state().paused_until;
+            let paused_until = self.state.lock().paused_until;
             if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
                 sleep_until(until.min(deadline)).await;
                 if until > deadline {
@@ -71,7 +67,7 @@ impl PublishWindow {
                 Err(_) => timeout_at(deadline, self.permits.acquire()).await.ok()?.ok()?,
             };
             // A pause may have started during the wait for the permit.
-            if self.state().paused_until.is_none_or(|until| until <= Instant::now()) {
+            if self.state.lock().paused_until.is_none_or(|until| until <= Instant::now()) {
                 return Some(permit);
             }
         }
@@ -96,7 +92,7 @@ impl PublishWindow {
 
     fn record_full(&self) {
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.paused_until.is_some_and(|until| until > now) {
             // The other publishes in flight get the same error. Count it once.
             return;
@@ -108,7 +104,7 @@ impl PublishWindow {
     }
 
     fn record_success(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.delay = FIRST_DELAY;
         if state.limit < self.most {
             state.limit += 1;
@@ -257,25 +253,24 @@ pub(super) async fn publish_with_retry(
 ) -> Result<Published> {
     let deadline = Instant::now() + timeout;
     let full = || BusError::Full { queue: what.to_owned() };
+    let operation = || format!("publish to {what} ({subject})");
     let mut delay = FIRST_DELAY;
     let mut last: Option<String> = None;
     let mut failures = 0_u32;
     loop {
         let Some(permit) = window.enter(deadline).await else {
-            return Err(last.map_or_else(full, |why| unavailable(what, subject, why)));
+            return Err(last.map_or_else(full, |why| unavailable(operation(), why)));
         };
         let attempt = link.attempt(subject, headers(), payload.clone()).await;
         if let Some(published) = window.leave(permit, &attempt) {
             return Ok(published);
         }
         match attempt {
-            Attempt::Permanent(why) => {
-                return Err(BusError::Refused { what: format!("publish to {what} ({subject})"), why });
-            }
+            Attempt::Permanent(why) => return Err(refused(operation(), why)),
             Attempt::Stored { .. } | Attempt::WrongSequence | Attempt::Full => last = None,
             Attempt::Transient(why) => {
                 if Instant::now() >= deadline {
-                    return Err(unavailable(what, subject, why));
+                    return Err(unavailable(operation(), why));
                 }
                 failures += 1;
                 if u32::is_power_of_two(failures) {
@@ -290,10 +285,6 @@ pub(super) async fn publish_with_retry(
             return Err(full());
         }
     }
-}
-
-fn unavailable(what: &str, subject: &str, why: String) -> BusError {
-    BusError::Unavailable { what: format!("publish to {what} ({subject})"), why }
 }
 
 #[cfg(test)]

@@ -6,20 +6,22 @@
 //! the next one.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::AckKind;
 use async_nats::{Client, Message, StatusCode, Subscriber};
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::connect::jitter;
 use super::dead_letters::{DeadLetters, dead_letter};
+use super::ensure::ensure_lane;
 use super::link::Link;
-use super::streams::{ensure_lane, lane_consumer, stream_of};
+use super::streams::{lane_consumer, stream_of};
 use crate::dead_letter::max_deliver_reason;
 use crate::{BusError, BusOptions, Result, Role};
 
@@ -102,12 +104,7 @@ struct Shared {
     failures: watch::Sender<u64>,
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // No holder of this lock can panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Shared {}
 
 /// The source of messages for one role, lane or target.
 pub(super) struct Puller {
@@ -120,7 +117,7 @@ impl Drop for Puller {
     fn drop(&mut self) {
         self.task.abort();
         // Make the buffered messages available to other workers immediately.
-        let buffer = std::mem::take(&mut self.shared.state().buffer);
+        let buffer = std::mem::take(&mut self.shared.state.lock().buffer);
         if !buffer.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -142,7 +139,7 @@ struct ReceiverGuard<'a>(&'a Shared);
 
 impl<'a> ReceiverGuard<'a> {
     fn new(shared: &'a Shared) -> ReceiverGuard<'a> {
-        shared.state().receivers += 1;
+        shared.state.lock().receivers += 1;
         shared.wanted.notify_one();
         ReceiverGuard(shared)
     }
@@ -150,7 +147,7 @@ impl<'a> ReceiverGuard<'a> {
 
 impl Drop for ReceiverGuard<'_> {
     fn drop(&mut self) {
-        self.0.state().receivers -= 1;
+        self.0.state.lock().receivers -= 1;
     }
 }
 
@@ -162,22 +159,14 @@ impl Puller {
         options: &BusOptions,
         dead_letters: &Arc<DeadLetters>,
     ) -> Puller {
-        let shared = Arc::new(Shared {
-            client: link.client.clone(),
-            state: Mutex::default(),
-            arrived: Notify::new(),
-            wanted: Notify::new(),
-            ended: Notify::new(),
-            failures: watch::Sender::new(0),
-        });
+        let (state, arrived, wanted, ended, failures) = Default::default();
+        let shared = Arc::new(Shared { client: link.client.clone(), state, arrived, wanted, ended, failures });
         let pull_task = PullTask {
             link: link.clone(),
             role,
             lane: lane.filter(|_| Role::LANED.contains(&role)).map(str::to_owned),
             consumer: lane.map_or_else(|| role.name().to_owned(), |lane| lane_consumer(role, lane)),
             options: options.clone(),
-            ack_wait: options.ack_wait,
-            max_deliver: options.max_deliver.max(1),
             dead_letters: Arc::clone(dead_letters),
             shared: Arc::clone(&shared),
             requested: 0,
@@ -197,7 +186,7 @@ impl Puller {
             let mut arrived = std::pin::pin!(self.shared.arrived.notified());
             arrived.as_mut().enable();
             let found = {
-                let mut state = self.shared.state();
+                let mut state = self.shared.state.lock();
                 if state.closed {
                     return Err(BusError::Closed);
                 }
@@ -241,7 +230,7 @@ impl Puller {
     /// Stops pulling and returns the buffered messages. The task unsubscribes first. Otherwise the server would
     /// redeliver them to this process, and each redelivery counts towards `max_deliver`.
     pub(super) async fn close(&self) {
-        self.shared.state().closed = true;
+        self.shared.state.lock().closed = true;
         self.shared.arrived.notify_waiters();
         self.shared.wanted.notify_one();
         // After a timeout, the server redelivers them when `ack_wait` expires.
@@ -257,8 +246,6 @@ struct PullTask {
     lane: Option<String>,
     consumer: String,
     options: BusOptions,
-    ack_wait: Duration,
-    max_deliver: u64,
     dead_letters: Arc<DeadLetters>,
     shared: Arc<Shared>,
     /// The number of requested messages that have not arrived, and when those requests expire.
@@ -274,7 +261,7 @@ struct PullTask {
 impl PullTask {
     async fn run(mut self) {
         let mut connections = self.link.health.connections.subscribe();
-        while !self.shared.state().closed {
+        while !self.shared.state.lock().closed {
             let inbox = self.link.client.new_inbox();
             match self.link.client.subscribe(inbox.clone()).await {
                 Ok(mut subscription) => {
@@ -292,7 +279,7 @@ impl PullTask {
                 }
             }
         }
-        let buffer = std::mem::take(&mut self.shared.state().buffer);
+        let buffer = std::mem::take(&mut self.shared.state.lock().buffer);
         nak_all(Arc::clone(&self.shared), buffer).await;
         self.shared.ended.notify_one();
     }
@@ -305,7 +292,7 @@ impl PullTask {
         connections: &mut tokio::sync::watch::Receiver<u64>,
     ) {
         loop {
-            if self.shared.state().closed {
+            if self.shared.state.lock().closed {
                 return;
             }
             let next_check = self.request_messages(inbox).await;
@@ -340,7 +327,7 @@ impl PullTask {
             self.shared.failures.send_modify(|failures| *failures += 1);
         }
         let (wanted, buffered) = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let is_active =
                 state.receivers > 0 || state.last_take.is_some_and(|last| now.duration_since(last) < PREFETCH_WINDOW);
             (if is_active { state.receivers.max(prefetch_count(self.role)) } else { 0 }, state.buffer.len())
@@ -348,7 +335,7 @@ impl PullTask {
         let missing = wanted.saturating_sub(self.requested + buffered);
         // Wait until half of the demand is unmet. A request per message would cost the server more than the messages.
         if missing == 0 || missing * 2 < wanted || now < self.not_before {
-            let idle = if buffered > 0 { now + self.ack_wait / 8 } else { now + PULL_EXPIRES };
+            let idle = if buffered > 0 { now + self.options.ack_wait / 8 } else { now + PULL_EXPIRES };
             return if now < self.not_before {
                 self.not_before
             } else {
@@ -397,16 +384,18 @@ impl PullTask {
             tracing::error!(role = self.role.name(), "ignoring a message that did not come from a consumer");
             return;
         };
-        if pulled.delivered > self.max_deliver {
+        if pulled.delivered > self.options.max_deliver.max(1) {
             let (dead_letters, role, tries) = (Arc::clone(&self.dead_letters), self.role, pulled.delivered - 1);
             tokio::spawn(async move {
-                if let Err(error) = dead_letter(&dead_letters, role, &pulled, tries, max_deliver_reason(tries)).await {
+                let why = max_deliver_reason(tries);
+                if let Err(error) = dead_letter(&dead_letters, role, pulled.message, pulled.sequence, tries, why).await
+                {
                     tracing::error!(role = role.name(), %error, "cannot dead-letter an event; NATS will redeliver it");
                 }
             });
             return;
         }
-        self.shared.state().buffer.push_back(Buffered { pulled, arrived: Instant::now() });
+        self.shared.state.lock().buffer.push_back(Buffered { pulled, arrived: Instant::now() });
         self.shared.arrived.notify_one();
     }
 
@@ -444,9 +433,10 @@ impl PullTask {
     async fn nak_aged(&self) {
         let mut aged = VecDeque::new();
         {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             if state.receivers == 0 {
-                while state.buffer.front().is_some_and(|waiting| waiting.arrived.elapsed() > self.ack_wait / 2) {
+                while state.buffer.front().is_some_and(|waiting| waiting.arrived.elapsed() > self.options.ack_wait / 2)
+                {
                     aged.extend(state.buffer.pop_front());
                 }
             }

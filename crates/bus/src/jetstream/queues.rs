@@ -7,14 +7,11 @@ use async_nats::jetstream::consumer;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::JetStream;
+use super::ensure::{self, CONSUMER_NOT_FOUND};
 use super::link::{Empty, Link};
-use super::streams::{self, CONSUMER_NOT_FOUND, lane_consumer, stream_of};
+use super::streams::{WORK_ROLES, filter_of, lane_consumer, stream_of};
+use crate::error::refused;
 use crate::{BusError, Result, Role};
-
-/// The roles that have a consumer per target on a split bus. Later stages come first, so that a split never lets an
-/// event advance into a queue that is still shared.
-pub(super) const WORK_ROLES: [Role; 3] = [Role::Executor, Role::Decider, Role::Scanner];
 
 /// The state of one consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,16 +62,7 @@ impl Consumer {
 
     pub(super) fn parsed_config(&self) -> Result<consumer::Config> {
         let what = format!("read the configuration of consumer {}", self.name);
-        serde_json::from_value(self.config.clone()).map_err(|e| BusError::Refused { what, why: e.to_string() })
-    }
-}
-
-/// The subjects of one target in the queue of a role of [`WORK_ROLES`].
-pub(super) fn filter_of(role: Role, target: &str) -> String {
-    match role {
-        Role::Scanner => format!("trimtab.req.{target}"),
-        Role::Decider => format!("trimtab.cand.{target}.*.*"),
-        _ => format!("trimtab.dec.{target}.*.*.*"),
+        serde_json::from_value(self.config.clone()).map_err(|e| refused(what, e))
     }
 }
 
@@ -89,8 +77,8 @@ pub(super) async fn find(link: &Link, role: Role, name: &str) -> Result<Option<C
     let what = format!("read consumer {name} of stream {stream}");
     match link.api(&what, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await? {
         Ok(consumer) => Ok(Some(consumer)),
-        Err(error) if error.error_code().0 == CONSUMER_NOT_FOUND || streams::is_absent(&error) => Ok(None),
-        Err(error) => Err(streams::refused(what, &error)),
+        Err(error) if error.error_code().0 == CONSUMER_NOT_FOUND || ensure::is_absent(&error) => Ok(None),
+        Err(error) => Err(refused(what, &error)),
     }
 }
 
@@ -121,8 +109,8 @@ pub(super) async fn all(link: &Link, role: Role) -> Result<Vec<Consumer>> {
     let what = format!("list the consumers of stream {stream}");
     let mut names = match link.api::<Names>(&what, &format!("CONSUMER.NAMES.{stream}"), &Empty {}).await? {
         Ok(names) => names.consumers.unwrap_or_default(),
-        Err(error) if streams::is_absent(&error) => Vec::new(),
-        Err(error) => return Err(streams::refused(what, &error)),
+        Err(error) if ensure::is_absent(&error) => Vec::new(),
+        Err(error) => return Err(refused(what, &error)),
     };
     names.retain(|name| name == role.name() || name.starts_with(&lane_consumer(role, "")));
     names.sort();
@@ -135,46 +123,12 @@ pub(super) async fn all(link: &Link, role: Role) -> Result<Vec<Consumer>> {
 
 /// The error for a target whose events no consumer receives.
 pub(super) fn missing(role: Role, target: &str) -> BusError {
-    BusError::Refused {
-        what: format!("use the {} queue of target {target}", role.name()),
-        why: format!(
+    refused(
+        format!("use the {} queue of target {target}", role.name()),
+        format!(
             "stream {} has no consumer for this target; check the target's name, or run `trimtab nats setup` as an \
              administrator",
             stream_of(role)
         ),
-    }
-}
-
-impl JetStream {
-    /// The consumers of a role of [`Role::ALL`]: the shared one, or one for each target. Empty if the bus is not set
-    /// up.
-    ///
-    /// # Errors
-    /// If the consumers cannot be read.
-    pub async fn queues(&self, role: Role) -> Result<Vec<QueueStatus>> {
-        let status = |consumer: Consumer| QueueStatus {
-            stream: stream_of(role),
-            target: consumer.target(role).map(str::to_owned),
-            depth: consumer.depth(),
-            paused_until: consumer.paused_until(),
-            retired: consumer.is_retired(role),
-            consumer: consumer.name,
-        };
-        Ok(all(&self.link, role).await?.into_iter().map(status).collect())
-    }
-
-    /// Checks that a scan request for `target` can reach a scanner. Does not register the target.
-    ///
-    /// # Errors
-    /// [`BusError::Refused`] if the server reports that no consumer would receive the request.
-    pub async fn require_queue(&self, target: &str) -> Result<()> {
-        match of_target(&self.link, Role::Scanner, target).await {
-            Ok(found) => found.map(drop).ok_or_else(|| missing(Role::Scanner, target)),
-            // A user may be permitted to request scans, but not to inspect consumers.
-            Err(error) => {
-                tracing::warn!(%error, target, "cannot check that the target has a queue");
-                Ok(())
-            }
-        }
-    }
+    )
 }

@@ -2,8 +2,11 @@
 //!
 //! They are one document, because executors may read and write the bucket but not list it.
 
+use super::ensure;
+use super::kv::KvStore;
 use super::link::Link;
-use super::{KvStore, NatsSettings, streams};
+use super::options::NatsSettings;
+use crate::error::refused;
 use crate::{BusError, Expect, Result, Store};
 
 const BUCKET: &str = "own";
@@ -12,7 +15,7 @@ const KEY: &str = "bus/targets";
 
 /// The registered targets, oldest first. Does not create the bucket.
 pub(super) async fn read(link: &Link, settings: &NatsSettings) -> Result<Vec<String>> {
-    if streams::stream_info(link, STREAM).await?.is_err_and(|error| streams::is_absent(&error)) {
+    if ensure::stream_info(link, STREAM).await?.is_err_and(|error| ensure::is_absent(&error)) {
         return Ok(Vec::new());
     }
     Ok(load(&KvStore::over(link.clone(), settings).without_creating_buckets()).await?.0)
@@ -40,12 +43,9 @@ pub(super) async fn register(store: &KvStore, targets: &[String]) -> Result<Vec<
 
 async fn load(store: &KvStore) -> Result<(Vec<String>, Expect)> {
     let Some(document) = store.get(BUCKET, KEY).await? else { return Ok((Vec::new(), Expect::Absent)) };
-    let targets = serde_json::from_slice(&document.value).map_err(|e| BusError::Refused {
-        what: "read the targets of the bus".to_owned(),
-        why: format!(
-            "document {BUCKET}/{KEY} is damaged: {e}; remove it with `nats kv del tt_own bus.targets`, and restart \
-             the scanners"
-        ),
-    })?;
+    let advice = "remove it with `nats kv del tt_own bus.targets`, and restart the scanners";
+    let damaged =
+        |e| refused("read the targets of the bus", format!("document {BUCKET}/{KEY} is damaged: {e}; {advice}"));
+    let targets = serde_json::from_slice(&document.value).map_err(damaged)?;
     Ok((targets, Expect::Revision(document.revision)))
 }

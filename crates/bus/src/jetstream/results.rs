@@ -8,9 +8,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use trimtab_events::Event;
 
-use super::link::{Empty, Link};
+use super::link::Link;
 use super::streams::stream_of;
-use crate::{BusError, Result, Role};
+use crate::{Result, Role};
 
 /// Concurrent message reads.
 const CONCURRENT_READS: usize = 32;
@@ -54,8 +54,7 @@ struct State {
 /// Reads at most `most` messages from `cursor` on.
 pub(super) async fn read_page(link: &Link, cursor: &ResultsCursor, most: u64) -> Result<Results> {
     let (what, results) = ("read the results", stream_of(Role::Audit));
-    let info = link.api::<StreamInfo>(what, &format!("STREAM.INFO.{results}"), &Empty {}).await?;
-    let info = info.map_err(|e| BusError::Refused { what: what.to_owned(), why: e.to_string() })?;
+    let info: StreamInfo = link.read_stream(what, results).await?;
     let (first, end) = (info.state.first_seq.max(1), info.state.last_seq + 1);
     let is_same_stream = cursor.created == info.created;
     let from = if is_same_stream { cursor.next.clamp(first, end.max(first)) } else { first };

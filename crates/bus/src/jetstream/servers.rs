@@ -3,15 +3,14 @@
 use async_nats::{Client, ServerAddr};
 use trimtab_events::secret::SecretUrl;
 
-use super::Credentials;
-use crate::error::TOO_OLD;
+use super::options::{Credentials, NatsOptions};
+use crate::error::{TOO_OLD, refused};
 
 /// Parses addresses without their credentials, which the client would ignore but log.
-pub(super) fn parse(servers: &SecretUrl) -> Result<Vec<ServerAddr>, String> {
-    let invalid = |e| {
-        format!("{e}; write nats://host:4222 or tls://host:4222, and percent-encode special characters in credentials")
-    };
-    servers.without_credentials().split(',').map(|address| address.trim().parse().map_err(invalid)).collect()
+pub(super) fn parse(options: &NatsOptions) -> crate::Result<Vec<ServerAddr>> {
+    let advice = "write nats://host:4222 or tls://host:4222, and percent-encode special characters in credentials";
+    let invalid = |e| refused(options.connect_description(), format!("{e}; {advice}"));
+    options.url().without_credentials().split(',').map(|address| address.trim().parse().map_err(invalid)).collect()
 }
 
 impl Credentials {
@@ -34,10 +33,11 @@ impl Credentials {
 }
 
 /// Fails unless the server has at least version 2.`minor`.
-pub(super) fn require_version(client: &Client, minor: i64, needed_by: &str) -> Result<(), String> {
+pub(super) fn require_version(client: &Client, minor: i64, needed_by: &str, what: &str) -> crate::Result<()> {
     if client.is_server_compatible(2, minor, 0) {
         return Ok(());
     }
     let version = client.server_info().version;
-    Err(format!("{TOO_OLD} {version}, but {needed_by} needs nats-server 2.{minor} or newer; upgrade the server"))
+    let why = format!("{TOO_OLD} {version}, but {needed_by} needs nats-server 2.{minor} or newer; upgrade the server");
+    Err(refused(what, why))
 }

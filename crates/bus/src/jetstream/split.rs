@@ -10,7 +10,7 @@
 //! The stream has a consumer throughout, so the server refuses to recreate an unfiltered one, and an interruption
 //! cannot lose the pause. Every step can be repeated, also concurrently.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use async_nats::jetstream::consumer::IntoConsumerConfig as _;
 use async_nats::jetstream::stream::RetentionPolicy;
@@ -18,10 +18,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use super::differences::compare_consumer;
+use super::ensure::{self, CONSUMER_NOT_FOUND, SetupError, SetupResult};
 use super::link::{Empty, Link};
-use super::queues::{self, Consumer, WORK_ROLES};
-use super::streams::{self, ADVISORIES, CONSUMER_NOT_FOUND, is_lower, lane_consumer, refused, stream_of};
-use super::{NatsSettings, capacity, registry};
+use super::options::NatsSettings;
+use super::queues::{self, Consumer};
+use super::streams::{self, ADVISORIES, WORK_ROLES, is_lower, lane_consumer, stream_of};
+use super::{capacity, registry};
+use crate::error::refused;
 use crate::{BusError, Result, Role, validate};
 
 /// Whether a split has begun. Its first change is to the subjects of the advisory stream.
@@ -38,13 +42,13 @@ pub(super) async fn has_begun(link: &Link) -> Result<bool> {
 }
 
 async fn covers_advisories(link: &Link) -> Result<bool> {
-    let info = streams::stream_info(link, ADVISORIES).await?;
+    let info = ensure::stream_info(link, ADVISORIES).await?;
     Ok(info.is_ok_and(|info| streams::sorted(&info.config.subjects) == streams::advisory_subjects(true)))
 }
 
 /// Splits the queues, or completes a split. Every configured or registered target gets its consumers. So does every
 /// target with queued events, if a shared consumer is left or `adopt_queued` is set.
-pub(super) async fn split(link: &Link, settings: &NatsSettings, adopt_queued: bool) -> Result<()> {
+pub(super) async fn split(link: &Link, settings: &NatsSettings, adopt_queued: bool) -> SetupResult<()> {
     let mut targets: BTreeSet<String> = settings.targets.iter().cloned().collect();
     targets.extend(registry::read(link, settings).await?);
     let (mut has_shared, mut existing) = (false, usize::MAX);
@@ -82,7 +86,7 @@ pub(super) async fn split(link: &Link, settings: &NatsSettings, adopt_queued: bo
     Ok(())
 }
 
-async fn split_queue(link: &Link, settings: &NatsSettings, role: Role, targets: &BTreeSet<String>) -> Result<()> {
+async fn split_queue(link: &Link, settings: &NatsSettings, role: Role, targets: &BTreeSet<String>) -> SetupResult<()> {
     if let Some(shared) = queues::shared(link, role).await? {
         update_consumer(link, role, &shared, "filter_subject", queues::retired_filter(role).into()).await?;
     }
@@ -116,21 +120,25 @@ async fn split_queue(link: &Link, settings: &NatsSettings, role: Role, targets: 
         if let Err(error) = reply
             && error.error_code().0 != CONSUMER_NOT_FOUND
         {
-            return Err(refused(what, &error));
+            return Err(refused(what, error).into());
         }
     }
     Ok(())
 }
 
-async fn create_consumer(link: &Link, role: Role, name: &str, config: Value) -> Result<()> {
+async fn create_consumer(link: &Link, role: Role, name: &str, config: Value) -> SetupResult<()> {
     let stream = stream_of(role);
     let what = format!("create consumer {name} of stream {stream}");
     let request = json!({ "stream_name": stream, "action": "create", "config": config });
-    match link.api::<IgnoredAny>(&what, &format!("CONSUMER.CREATE.{stream}.{name}"), &request).await? {
+    match link
+        .api::<IgnoredAny>(&what, &format!("CONSUMER.CREATE.{stream}.{name}"), &request)
+        .await
+        .map_err(SetupError::Creation)?
+    {
         // Another process may have just created it.
         Err(error) if queues::find(link, role, name).await?.is_none() => {
             let why = format!("{error}; queued events are kept; correct this, then run `trimtab nats setup`");
-            Err(BusError::Refused { what, why })
+            Err(SetupError::Creation(refused(what, why)))
         }
         _ => Ok(()),
     }
@@ -161,43 +169,22 @@ async fn update_stream(
         config: Value,
     }
     let what = format!("change {field} of stream {name}");
-    let stream = link.api::<Stream>(&what, &format!("STREAM.INFO.{name}"), &Empty {}).await?;
-    let mut config = stream.map_err(|error| refused(what.clone(), &error))?.config;
+    let mut config = link.read_stream::<Stream>(&what, name).await?.config;
     if !is_needed(&config[field]) {
         return Ok(());
     }
     config[field] = value;
-    let reply = link.api::<IgnoredAny>(&what, &format!("STREAM.UPDATE.{name}"), &config).await?;
-    reply.map(drop).map_err(|error| refused(what, &error))
+    link.call::<IgnoredAny>(&what, &format!("STREAM.UPDATE.{name}"), &config).await.map(drop)
 }
 
 /// The targets that have an event in a work queue.
 async fn queued_targets(link: &Link) -> Result<BTreeSet<String>> {
-    #[derive(Deserialize)]
-    struct Page {
-        #[serde(default)]
-        total: usize,
-        state: State,
-    }
-    #[derive(Deserialize)]
-    struct State {
-        #[serde(default)]
-        subjects: HashMap<String, IgnoredAny>,
-    }
     let mut targets = BTreeSet::new();
     for stream in WORK_ROLES.map(stream_of) {
-        let (what, mut offset) = (format!("list the subjects of stream {stream}"), 0);
-        loop {
-            let request = json!({ "subjects_filter": ">", "offset": offset });
-            let page = link.api::<Page>(&what, &format!("STREAM.INFO.{stream}"), &request).await?;
-            let Page { total, state: State { subjects } } = page.map_err(|error| refused(what.clone(), &error))?;
-            let names = subjects.keys().filter_map(|subject| subject.split('.').nth(2));
-            targets.extend(names.filter(|name| validate::target(name).is_ok()).map(str::to_owned));
-            offset += subjects.len();
-            if subjects.is_empty() || offset >= total {
-                break;
-            }
-        }
+        let add = |subject: &str| {
+            targets.extend(subject.split('.').nth(2).filter(|name| validate::is_token(name)).map(str::to_owned))
+        };
+        link.subjects(&format!("list the subjects of stream {stream}"), stream, ">", add).await?;
     }
     Ok(targets)
 }
@@ -212,7 +199,7 @@ pub(super) fn verify_consumer(settings: &NatsSettings, role: Role, consumer: &Co
     if consumer.target(role).is_none() || !is_lower(actual.max_ack_pending, wanted.max_ack_pending) {
         wanted.max_ack_pending = actual.max_ack_pending;
     }
-    streams::compare_consumer(stream_of(role), &actual, &wanted, false)
+    compare_consumer(stream_of(role), &actual, &wanted, false)
 }
 
 /// Checks that the split is complete, and that `targets` and all targets that have any consumer have all of them.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, join_all, select_all};
 use trimtab_events::Event;
 
+use super::bus::JetStream;
+use super::queues;
 use super::target_queues::TargetQueues;
-use super::{JetStream, queues};
 use crate::{Bus, DeadLetter, Delivery, Published, Result, Role};
 
 struct TargetBus {
@@ -35,11 +36,6 @@ impl JetStream {
 }
 
 impl TargetBus {
-    async fn next(&self, role: Role) -> Result<Delivery> {
-        // Taking is cancel-safe, so the receivers that lose the race lose no event.
-        select_all(self.targets.iter().map(|queues| Box::pin(queues.take(role)))).await.0
-    }
-
     async fn depth(&self, role: Role) -> Result<u64> {
         if !self.serves_any {
             return self.targets[0].depth(role).await;
@@ -59,7 +55,8 @@ impl Bus for TargetBus {
     }
 
     fn take(&self, role: Role) -> BoxFuture<'_, Result<Delivery>> {
-        Box::pin(self.next(role))
+        // Taking is cancel-safe, so the receivers that lose the race lose no event.
+        Box::pin(async move { select_all(self.targets.iter().map(|queues| Box::pin(queues.take(role)))).await.0 })
     }
 
     fn take_lane<'a>(&'a self, role: Role, lane: &'a str) -> BoxFuture<'a, Result<Delivery>> {

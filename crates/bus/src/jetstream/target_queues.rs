@@ -1,50 +1,23 @@
 //! Receives the events of one target, from the shared consumers or from its own.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::JetStream;
+use super::bus::JetStream;
+use super::pool::PooledPuller;
 use super::pull::Puller;
-use super::queues::{self, WORK_ROLES};
-use crate::{BusError, Delivery, Result, Role, validate};
+use super::queues;
+use super::streams::WORK_ROLES;
+use crate::{Bus, BusError, Delivery, Result, Role, validate};
 
 /// The delay before a consumer that was not found is looked up again.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The pullers of all [`TargetQueues`] by role and target, so that a process has one for each consumer.
-#[derive(Default)]
-pub(super) struct PullerPool(Mutex<HashMap<PullerKey, Weak<PooledPuller>>>);
-
-type PullerKey = (Role, Option<String>);
-
-/// Only routes hold this, so its reference count is the number of buses that use the puller.
-struct PooledPuller(Arc<Puller>);
-
-impl PullerPool {
-    fn get(&self, bus: &JetStream, role: Role, target: Option<&str>) -> Arc<PooledPuller> {
-        let mut pool = lock(&self.0);
-        let entry = pool.entry((role, target.map(str::to_owned))).or_default();
-        entry.upgrade().unwrap_or_else(|| {
-            let puller = Puller::new(&bus.link, role, target, &bus.settings.options.bus, &bus.dead_letters);
-            let pooled = Arc::new(PooledPuller(Arc::new(puller)));
-            *entry = Arc::downgrade(&pooled);
-            pooled
-        })
-    }
-
-    pub(super) fn pullers(&self) -> Vec<Arc<Puller>> {
-        lock(&self.0).values().filter_map(Weak::upgrade).map(|pooled| Arc::clone(&pooled.0)).collect()
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Where the events of one role come from.
 enum Route {
@@ -113,7 +86,7 @@ impl TargetQueues {
     }
 
     fn valid_route(&self, role: Role) -> Option<(Arc<Puller>, u64)> {
-        match lock(&self.routes).get(&role)? {
+        match self.routes.lock().get(&role)? {
             Route::Found { pooled, failures } if pooled.0.failures() == *failures => {
                 Some((Arc::clone(&pooled.0), *failures))
             }
@@ -122,11 +95,11 @@ impl TargetQueues {
     }
 
     async fn look_up(&self, role: Role) {
-        let _lookup = self.lookups[super::index(role)].lock().await;
+        let _lookup = self.lookups[role as usize].lock().await;
         if self.valid_route(role).is_some() {
             return;
         }
-        let retry_at = match lock(&self.routes).get(&role) {
+        let retry_at = match self.routes.lock().get(&role) {
             Some(Route::Missing { retry_at }) => Some(*retry_at),
             _ => None,
         };
@@ -134,20 +107,21 @@ impl TargetQueues {
             sleep_until(retry_at).await;
         }
         let (bus, target) = (&*self.bus, self.target.as_str());
+        let share = |target: Option<&str>| bus.pool.get(role, target, || bus.new_puller(role, target));
         let pooled = if WORK_ROLES.contains(&role) {
             let consumer = queues::of_target(&bus.link, role, target).await.unwrap_or_else(|error| {
                 tracing::warn!(role = role.name(), target, %error, "cannot find the target's queue; retrying");
                 None
             });
-            consumer.map(|consumer| bus.pool.get(bus, role, consumer.target(role)))
+            consumer.map(|consumer| share(consumer.target(role)))
         } else {
-            Some(bus.pool.get(bus, role, None))
+            Some(share(None))
         };
         let route = match pooled {
             Some(pooled) => Route::Found { failures: pooled.0.failures(), pooled },
             None => Route::Missing { retry_at: Instant::now() + LOOKUP_INTERVAL },
         };
-        lock(&self.routes).insert(role, route);
+        self.routes.lock().insert(role, route);
     }
 
     pub(super) async fn depth(&self, role: Role) -> Result<u64> {
@@ -165,7 +139,7 @@ impl TargetQueues {
 
     pub(super) async fn close(&self) {
         self.closed.send_replace(true);
-        let routes = std::mem::take(&mut *lock(&self.routes));
+        let routes = std::mem::take(&mut *self.routes.lock());
         let last_user = |route| match route {
             Route::Found { pooled, .. } => Arc::into_inner(pooled).map(|pooled| pooled.0),
             Route::Missing { .. } => None,

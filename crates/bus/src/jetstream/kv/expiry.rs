@@ -5,9 +5,9 @@
 //! unchanged.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The additional time that the server gets to expire a lease itself.
@@ -20,7 +20,7 @@ pub(super) struct ObservedLeases(Mutex<HashMap<String, (u64, Instant)>>);
 impl ObservedLeases {
     /// Records that a lease was read at `revision`. Returns whether it has gone without renewal for longer than `ttl`.
     pub(super) fn observe_expired(&self, name: &str, revision: u64, ttl: Duration) -> bool {
-        let mut leases = self.lock();
+        let mut leases = self.0.lock();
         match leases.get(name) {
             Some((known, since)) if *known == revision => since.elapsed() > ttl.saturating_add(GRACE),
             _ => {
@@ -31,11 +31,7 @@ impl ObservedLeases {
     }
 
     pub(super) fn forget(&self, name: &str) {
-        self.lock().remove(name);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, (u64, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(name);
     }
 }
 
