@@ -61,8 +61,8 @@ fn take(from: &mut u64, wanted: u64) -> u64 {
     taken
 }
 
-/// Divides the bytes of one log. Only the oldest `in_doubt` bytes can count as not evaluated.
-fn divide(subject: &str, scanned: u64, freed: u64, in_doubt: u64, decisions: &[Decision]) -> Accounting {
+/// Divides the bytes of one log. Only the oldest `uncertain` bytes can count as not evaluated.
+fn divide(subject: &str, scanned: u64, freed: u64, uncertain: u64, decisions: &[Decision]) -> Accounting {
     let (mut part, mut rest) = (Accounting::default(), scanned);
     part.scanned_bytes = scanned;
     part.reclaimable_bytes = take(&mut rest, freed);
@@ -73,7 +73,7 @@ fn divide(subject: &str, scanned: u64, freed: u64, in_doubt: u64, decisions: &[D
         }
     }
     if let Some((reason, _)) = decisions.iter().find_map(|one| not_evaluated(&one.reasons)) {
-        part.not_evaluated_bytes = take(&mut rest, in_doubt.saturating_sub(part.held_bytes));
+        part.not_evaluated_bytes = take(&mut rest, uncertain.saturating_sub(part.held_bytes));
         part.not_evaluated.entry(reason.rule.to_string()).or_default().bytes = part.not_evaluated_bytes;
     }
     part.retained_bytes = rest;
@@ -84,10 +84,10 @@ fn account_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> A
     let overdue = Overdue::of(topic, now_ms).map_or(0, |overdue| unsigned_bytes(overdue.bytes()));
     let knows_retention =
         not_evaluated(&decision.reasons).is_some_and(|(reason, _)| [OWNER_UNKNOWN, SEGMENT].contains(&&*reason.rule));
-    let (scanned, in_doubt) =
+    let (scanned, uncertain) =
         (unsigned_bytes(TopicState::of_topic(topic).bytes), if knows_retention { overdue } else { u64::MAX });
     let mut part =
-        divide(&topic.subject, scanned, unsigned_bytes(decision.bytes), in_doubt, std::slice::from_ref(decision));
+        divide(&topic.subject, scanned, unsigned_bytes(decision.bytes), uncertain, std::slice::from_ref(decision));
     let kept = overdue.min(scanned).saturating_sub(scanned - part.retained_bytes);
     if let Some(reason) = decision.reasons.first().filter(|_| kept > 0) {
         part.retained_past_retention.insert(reason.rule.to_string(), kept);
@@ -114,8 +114,8 @@ pub fn account_last_ledger(total: &mut Accounting, decision: &Decision, size: La
     let (LastSize::Closed(bytes) | LastSize::Open(bytes)) = size;
     let mut part = Accounting::default();
     part.scanned_bytes = bytes;
-    let doubt = not_evaluated(&decision.reasons).and_then(|(why, _)| total.not_evaluated.get_mut(&*why.rule));
-    match (size, doubt) {
+    let unevaluated = not_evaluated(&decision.reasons).and_then(|(why, _)| total.not_evaluated.get_mut(&*why.rule));
+    match (size, unevaluated) {
         (LastSize::Open(_), _) => (part.retained_bytes, part.open_ledger_bytes) = (bytes, bytes),
         (LastSize::Closed(_), None) => part.retained_bytes = bytes,
         (LastSize::Closed(_), Some(entry)) => {

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
-    Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
+    Cursor, Decision, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded, Policies,
+    Reason, Retention, Verdict, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
@@ -17,7 +17,7 @@ use crate::needs::could_be_due;
 use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
-use crate::rules::exclude::{self, UNKNOWN, below_min_reclaim, reason};
+use crate::rules::exclude::{self, Ruled, below_min_reclaim, cursors_of, keep, report, skip, unknown};
 use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
 use crate::wording::{NOTHING_DUE, count};
@@ -36,15 +36,15 @@ struct Findings {
     /// What expiry would free if no cursor were pinned. The guards judge this too, so that a protection cannot turn a
     /// refused action into a smaller one that passes.
     unpinned: Vec<i64>,
-    /// Skips building reasons, because the caller needs only the verdict.
-    silent: bool,
 }
 
 impl Findings {
-    fn add_reason(&mut self, policies: &Policies, rule: &'static str, message: impl FnOnce() -> String) {
-        if !self.silent {
-            self.reasons.push(reason_with_limits(rule, message(), policies));
-        }
+    fn set_freed(&mut self, after: &AfterLoad, ledgers: Vec<i64>) {
+        (self.bytes, self.ledgers) = (after.bytes_of(&ledgers), ledgers);
+    }
+
+    fn add_reason(&mut self, policies: &Policies, rule: &'static str, message: impl Into<String>) {
+        self.reasons.push(reason_with_limits(rule, message.into(), policies));
     }
 }
 
@@ -63,52 +63,16 @@ pub fn decide(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -
             verdict
         }
     };
-    decision(topic, policy, context, verdict, found)
-}
-
-/// Like [`decide`], but returns only the verdict if there is no action to execute.
-pub(crate) fn decide_action(
-    topic: &LedgerCandidate,
-    policy: &Policy,
-    context: &Context<'_>,
-) -> Result<Box<Decision>, Verdict> {
-    // Most topics get no action, and building reasons costs more than finding the verdict. So only the topics with an
-    // action are evaluated a second time, with reasons.
-    let mut found = Findings { silent: true, ..Findings::default() };
-    match evaluate(topic, policy, context, &mut found) {
-        Ok(verdict) if verdict.acts() => Ok(Box::new(decide(topic, policy, context))),
-        Ok(verdict) | Err((verdict, _)) => Err(verdict),
-    }
-}
-
-fn decision(
-    topic: &LedgerCandidate,
-    policy: &Policy,
-    context: &Context<'_>,
-    verdict: Verdict,
-    found: Findings,
-) -> Decision {
     Decision {
-        id: decision_id(context.target, &topic.subject, &topic.seen, policy.hash(), verdict),
-        scan: context.scan,
-        target: context.target.to_owned(),
-        subject: topic.subject.clone(),
-        verdict,
-        seen: topic.seen,
-        policy: policy.hash().to_owned(),
         ledgers: found.ledgers,
         bytes: found.bytes,
         dropped_by_load: found.dropped,
         offloaded_copies: found.copies,
         expire: found.expire,
-        consume: None,
-        orphan: None,
         holder: found.holder,
         revisit_ms: found.revisit_ms,
         reasons: found.reasons,
-        decided_ms: context.now_ms,
-        not_before_ms: context.now_ms,
-        expires_ms: context.now_ms.saturating_add(policy.valid_ms()),
+        ..policy.new_decision(context, topic.subject.clone(), topic.seen, verdict)
     }
 }
 
@@ -127,7 +91,7 @@ impl TopicInputs<'_> {
     }
 
     /// Fails if one of `ids` may be older than `limit_s`, and its close time is unknown.
-    fn require_close_time(&self, ids: &[i64], limit_s: i64) -> Result<(), exclude::Ruled> {
+    fn require_close_time(&self, ids: &[i64], limit_s: i64) -> Result<(), Ruled> {
         let last = self.after.ledgers.last().filter(|last| ids.last() == Some(&last.id));
         last.map_or(Ok(()), |last| gaps::require_close_time(last, self.topic.seen.modified_ms, limit_s, self.now_ms))
     }
@@ -143,7 +107,7 @@ fn evaluate(
     policy: &Policy,
     context: &Context<'_>,
     found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
+) -> Result<Verdict, Ruled> {
     if let Some(ruled) = evaluate_segment(topic, context.now_ms) {
         return Err(ruled);
     }
@@ -157,13 +121,10 @@ fn evaluate(
     match &topic.loaded {
         Loaded::Yes => {
             let message = "a broker has the topic open and applies retention itself";
-            return Err((Verdict::Skip, reason("loaded", message)));
+            return skip("loaded", message);
         }
         Loaded::Unknown { why } if matches!(topic.last, LastLedger::Open) => {
-            return Err((
-                Verdict::Skip,
-                reason("loaded", format!("cannot tell whether a broker has the topic open: {why}")),
-            ));
+            return skip("loaded", format!("cannot tell whether a broker has the topic open: {why}"));
         }
         Loaded::No | Loaded::LeftOver | Loaded::Unknown { .. } => {}
     }
@@ -196,23 +157,11 @@ fn evaluate(
     Ok(verdict)
 }
 
-fn unknown(message: impl Into<String>) -> exclude::Ruled {
-    (Verdict::Skip, reason(UNKNOWN, message))
-}
-
-fn cursors_of(topic: &LedgerCandidate) -> Result<&[Cursor], exclude::Ruled> {
-    match &topic.cursors {
-        Evidence::Present(cursors) => Ok(cursors),
-        Evidence::Absent => Ok(&[]),
-        Evidence::Unknown(why) => Err(unknown(format!("cannot read the topic's cursors: {why}"))),
-    }
-}
-
 fn slowest<'a>(
     inputs: &TopicInputs<'a>,
     cursors: &'a [Cursor],
     expire_s: Option<i64>,
-) -> Result<Option<Slowest<'a>>, exclude::Ruled> {
+) -> Result<Option<Slowest<'a>>, Ruled> {
     cursors::slowest(cursors, &inputs.after, expire_s, inputs.now_ms)
         .map_err(|(name, why)| unknown(format!("cannot read the position of cursor {name:?}: {why}")))
 }
@@ -225,7 +174,7 @@ fn evaluate_broker_rules(
     policy: &Policy,
     context: &Context<'_>,
     found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
+) -> Result<Verdict, Ruled> {
     let due = inputs.due();
     let copies = |freed: &[i64]| {
         retention::offloaded_copies(inputs.list, policies.offload_deletion_lag_ms, freed, inputs.now_ms)
@@ -268,8 +217,10 @@ fn evaluate_broker_rules(
         let ttl = ttl.unwrap_or_default();
         found.expire = expiry_requests(&pinned, ttl);
         found.copies = copies(&after_expiry);
-        set_freed(inputs, found, after_expiry);
-        found.add_reason(policies, "ttl", || describe_expiry(ttl, policies));
+        found.set_freed(&inputs.after, after_expiry);
+        let source = if policies.ttl_s.value > 0 { "" } else { ", as a rule specifies," };
+        let message = format!("expiring messages older than {ttl} s{source} frees these ledgers: expire, then trim");
+        found.add_reason(policies, "ttl", message);
         return Ok(Verdict::ExpireThenTrim);
     }
     found.copies = copies(&now);
@@ -278,8 +229,8 @@ fn evaluate_broker_rules(
             true => "offloaded ledgers are past the deletion lag, so their BookKeeper copies can be deleted",
             false => "ledgers are past the time or size limit, and no cursor holds them",
         };
-        set_freed(inputs, found, now);
-        found.add_reason(policies, "retention", || message.to_owned());
+        found.set_freed(&inputs.after, now);
+        found.add_reason(policies, "retention", message);
         return Ok(Verdict::Trim);
     }
     has_close_time?;
@@ -293,26 +244,13 @@ fn evaluate_broker_rules(
     evaluate_blocked(inputs, slow, &due, policies, found)
 }
 
-fn set_freed(inputs: &TopicInputs<'_>, found: &mut Findings, ledgers: Vec<i64>) {
-    found.bytes = inputs.after.bytes_of(&ledgers);
-    found.ledgers = ledgers;
-}
-
-fn describe_expiry(ttl: i64, policies: &Policies) -> String {
-    if policies.ttl_s.value > 0 {
-        format!("expiring messages older than {ttl} s frees these ledgers: expire, then trim")
-    } else {
-        format!("expiring messages older than {ttl} s, as a rule specifies, frees these ledgers: expire, then trim")
-    }
-}
-
 fn expiry_requests(cursors: &[Cursor], ttl_s: i64) -> Vec<Expire> {
     let subscriptions = cursors.iter().filter(|cursor| cursor.kind.expires());
     subscriptions.map(|cursor| Expire { subscription: cursor.name.clone(), ttl_s }).collect()
 }
 
 /// Requires the state of the last ledger and the entry count of every closed ledger. Both affect what a trim frees.
-fn require_known_ledgers(inputs: &TopicInputs<'_>) -> Result<(), exclude::Ruled> {
+fn require_known_ledgers(inputs: &TopicInputs<'_>) -> Result<(), Ruled> {
     match &inputs.topic.last {
         LastLedger::Unknown { why } => Err(unknown(format!("cannot read the topic's last ledger: {why}"))),
         _ => match exclude::unknown_entries(inputs.list) {
@@ -323,17 +261,13 @@ fn require_known_ledgers(inputs: &TopicInputs<'_>) -> Result<(), exclude::Ruled>
 }
 
 /// Handles a topic with no ledger past retention: keeps it, or starts the retention time of its last ledger.
-fn evaluate_nothing_due(
-    inputs: &TopicInputs<'_>,
-    policies: &Policies,
-    found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
+fn evaluate_nothing_due(inputs: &TopicInputs<'_>, policies: &Policies, found: &mut Findings) -> Result<Verdict, Ruled> {
     if inputs.retention.minutes < 0 && inputs.retention.mib < 0 {
-        found.add_reason(policies, "retention", || "the topic keeps data forever (no time or size limit)".to_owned());
+        found.add_reason(policies, "retention", "the topic keeps data forever (no time or size limit)");
         return Ok(Verdict::Keep);
     }
     if inputs.after.ledgers.is_empty() {
-        found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
+        found.add_reason(policies, "retention", NOTHING_DUE);
         return Ok(Verdict::Keep);
     }
     if inputs.topic.last.gap().is_some_and(|gap| gap != Gap::NotRead)
@@ -352,25 +286,24 @@ fn evaluate_nothing_due(
             if slow.is_none_or(|s| s.first_kept > only.id) {
                 found.dropped = inputs.after.dropped.clone();
                 found.revisit_ms = Some(inputs.now_ms.saturating_add(inputs.retention.minutes.saturating_mul(60_000)));
-                found.add_reason(policies, "start-clock", || {
-                    format!(
-                        "only the last ledger ({} bytes) remains, and it is past retention; loading the topic \
+                let message = format!(
+                    "only the last ledger ({} bytes) remains, and it is past retention; loading the topic \
                              restarts its retention time, and a later trim frees it",
-                        only.bytes
-                    )
-                });
+                    only.bytes
+                );
+                found.add_reason(policies, "start-clock", message);
                 return Ok(Verdict::StartClock);
             }
             found.holder = holder(inputs, slow, &[only.id], &[]);
         }
         if only.open && inputs.topic.loaded == Loaded::LeftOver {
-            found.add_reason(policies, "retention", || {
-                format!("{NOTHING_DUE}; a failed broker left the last ledger open, and it must roll over first")
-            });
+            let message =
+                format!("{NOTHING_DUE}; a failed broker left the last ledger open, and it must roll over first");
+            found.add_reason(policies, "retention", message);
             return Ok(Verdict::Keep);
         }
     }
-    found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
+    found.add_reason(policies, "retention", NOTHING_DUE);
     Ok(Verdict::Keep)
 }
 
@@ -381,15 +314,15 @@ fn evaluate_blocked(
     due: &[i64],
     policies: &Policies,
     found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
+) -> Result<Verdict, Ruled> {
     found.dropped.clear();
     let Some(slow) = slow else {
         // Unreachable in practice: without a cursor, `evaluate_broker_rules` has already returned a trim.
-        found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
+        found.add_reason(policies, "retention", NOTHING_DUE);
         return Ok(Verdict::Keep);
     };
     let holder = cursors::holder(slow.cursor, slow.position, &inputs.after, due);
-    found.add_reason(policies, "cursor", || describe_holder(inputs.topic, slow.cursor, &holder, due.len()));
+    found.add_reason(policies, "cursor", describe_holder(inputs.topic, slow.cursor, &holder, due.len()));
     found.holder = Some(holder);
     Ok(Verdict::Blocked)
 }
@@ -421,18 +354,14 @@ fn reason_with_limits(rule: &'static str, message: String, policies: &Policies) 
 }
 
 /// Applies PIP-219's age rule. The rule only selects the topic; the broker's logic still determines what is freed.
-fn evaluate_pip219(
-    inputs: &TopicInputs<'_>,
-    policies: &Policies,
-    found: &mut Findings,
-) -> Result<Verdict, exclude::Ruled> {
+fn evaluate_pip219(inputs: &TopicInputs<'_>, policies: &Policies, found: &mut Findings) -> Result<Verdict, Ruled> {
     let limit_s = inputs.retention.minutes.saturating_mul(60).saturating_add(policies.ttl_s.value.max(0));
     let old = |ledger: &&retention::Ledger| {
         inputs.retention.minutes >= 0 && !ledger.last && cursors::old_enough(ledger.closed_ms, limit_s, inputs.now_ms)
     };
     let ids: Vec<i64> = inputs.after.ledgers.iter().filter(old).map(|ledger| ledger.id).collect();
     if ids.is_empty() {
-        found.add_reason(policies, "pip-219", || "no ledger is older than retention plus TTL".to_owned());
+        found.add_reason(policies, "pip-219", "no ledger is older than retention plus TTL");
         return Ok(Verdict::Keep);
     }
     require_known_ledgers(inputs)?;
@@ -440,31 +369,24 @@ fn evaluate_pip219(
     let now = inputs.freed(slow);
     if now.is_empty() {
         found.holder = holder(inputs, slow, &ids, &[]);
-        found.add_reason(policies, "pip-219", || {
-            format!(
-                "ledgers {} are older than retention plus TTL, but the broker would free nothing",
-                show_ledgers(&ids)
-            )
-        });
+        let message = format!(
+            "ledgers {} are older than retention plus TTL, but the broker would free nothing",
+            show_ledgers(&ids)
+        );
+        found.add_reason(policies, "pip-219", message);
         return Ok(Verdict::Blocked);
     }
     found.dropped = inputs.after.dropped.clone();
-    set_freed(inputs, found, now);
-    found.add_reason(policies, "pip-219", || {
-        format!("ledgers {} are older than retention plus TTL", show_ledgers(&ids))
-    });
+    found.set_freed(&inputs.after, now);
+    let message = format!("ledgers {} are older than retention plus TTL", show_ledgers(&ids));
+    found.add_reason(policies, "pip-219", message);
     Ok(Verdict::Trim)
 }
 
 /// Applies the limits of the operator's rule. The broker trims all or nothing by its own settings, so the topic is left
 /// alone if the rule keeps any ledger that the trim would free.
-fn apply_rule_limits(
-    inputs: &TopicInputs<'_>,
-    rule: Option<&Rule>,
-    found: &mut Findings,
-) -> Result<(), exclude::Ruled> {
+fn apply_rule_limits(inputs: &TopicInputs<'_>, rule: Option<&Rule>, found: &mut Findings) -> Result<(), Ruled> {
     let Some(rule) = rule else { return Ok(()) };
-    let keep = |message: String| Err((Verdict::Keep, reason("rule", message)));
     if rule.action == Action::Report {
         let message = format!(
             "{:?} sets action = \"report\"; a trim would free {} bytes in ledgers {}",
@@ -472,7 +394,7 @@ fn apply_rule_limits(
             found.bytes,
             show_ledgers(&found.ledgers)
         );
-        return Err((Verdict::Report, reason("rule", message)));
+        return report("rule", message);
     }
     if found.bytes < rule.min_reclaim_bytes {
         return Err(below_min_reclaim(rule, count(found.bytes, "byte")));
@@ -485,13 +407,14 @@ fn apply_rule_limits(
         None => found.ledgers.clone(),
     };
     if rule.ttl_s.is_some() && worst_case.len() > found.ledgers.len() {
-        return keep(format!(
+        let message = format!(
             "{0:?} sets a ttl that frees only ledgers {2}, but loading the topic would apply the broker's TTL and could \
              free {1}",
             rule.name,
             show_ledgers(&worst_case),
             show_ledgers(&found.ledgers)
-        ));
+        );
+        return keep("rule", message);
     }
     let at_risk = [&found.ledgers, &found.unpinned]
         .into_iter()
@@ -509,15 +432,14 @@ fn apply_rule_limits(
         };
         inputs.after.ledgers.iter().find(young).map(|ledger| ledger.id)
     }) {
-        return keep(format!(
-            "{:?} keeps ledger {id} longer than the broker's retention, and a trim would free it",
-            rule.name
-        ));
+        let message =
+            format!("{:?} keeps ledger {id} longer than the broker's retention, and a trim would free it", rule.name);
+        return keep("rule", message);
     }
     if let Some(bytes) = rule.retention_bytes {
         let rest = inputs.after.bytes() - inputs.after.bytes_of(at_risk);
         if rest < bytes {
-            return keep(format!("{:?} keeps {bytes} bytes, and a trim would leave only {rest}", rule.name));
+            return keep("rule", format!("{:?} keeps {bytes} bytes, and a trim would leave only {rest}", rule.name));
         }
     }
     Ok(())

@@ -98,11 +98,11 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
 
 /// Explains the bytes in a loaded topic's last ledger.
 pub fn describe_open_ledger(bytes: u64) -> Reason {
-    let says = format!(
+    let message = format!(
         "{bytes} bytes are in the open ledger, which no trim frees; the broker closes it after \
          managedLedgerMaxLedgerRolloverTimeMinutes (4 hours by default), or when the topic is unloaded"
     );
-    Reason { inputs: [("bytes".into(), bytes.to_string().into())].into(), ..reason("open-ledger", says) }
+    Reason { inputs: [("bytes".into(), bytes.to_string().into())].into(), ..reason("open-ledger", message) }
 }
 
 /// Explains a subscription that has acknowledged entries after unacknowledged ones.
@@ -111,12 +111,15 @@ pub fn describe_skipped_entries(
     Acknowledgements { first, skipped, acknowledged }: Acknowledgements,
 ) -> Reason {
     let entries = if skipped == 1 { "entry at" } else { "entries from" };
-    let says = format!(
+    let message = format!(
         "{cursor:?} has {skipped} unacknowledged {entries} {first}, and the broker keeps all later data, including \
          {acknowledged} acknowledged entries; have its consumer acknowledge them, or give it a dead letter policy"
     );
     let inputs = [("first", first.to_string()), ("entries", skipped.to_string())];
-    Reason { inputs: inputs.map(|(name, value)| (name.into(), value.into())).into(), ..reason("unacknowledged", says) }
+    Reason {
+        inputs: inputs.map(|(name, value)| (name.into(), value.into())).into(),
+        ..reason("unacknowledged", message)
+    }
 }
 
 /// The verdict for a segment. `None` for other topics, and if its retention is unknown.

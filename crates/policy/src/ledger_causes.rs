@@ -12,13 +12,13 @@ pub fn ledger_causes(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) 
     let overdue = Overdue::of(topic, now_ms).map(|overdue| overdue.ids).unwrap_or_default();
     let (overdue, freed) = (LedgerSet::new(&overdue), LedgerSet::new(&decision.ledgers));
     let copies = LedgerSet::new(&decision.offloaded_copies);
-    let doubt = not_evaluated(&decision.reasons).map(|(reason, _)| &*reason.rule);
+    let unevaluated = not_evaluated(&decision.reasons).map(|(reason, _)| &*reason.rule);
     let cause = |id: i64| {
         if decision.verdict.acts() && (freed.contains(id) || copies.contains(id)) {
             DiskCause::Trimmable
         } else if overdue.contains(id) && decision.holder.as_ref().is_some_and(|holder| id >= holder.position.ledger) {
             DiskCause::Held
-        } else if doubt.is_some_and(|rule| overdue.contains(id) || ![OWNER_UNKNOWN, SEGMENT].contains(&rule)) {
+        } else if unevaluated.is_some_and(|rule| overdue.contains(id) || ![OWNER_UNKNOWN, SEGMENT].contains(&rule)) {
             DiskCause::Unknown
         } else {
             DiskCause::Retained

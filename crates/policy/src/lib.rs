@@ -9,6 +9,9 @@
 //!
 //! The rules follow what a Pulsar broker does when it loads and trims a topic (`ManagedLedgerImpl` in 4.2), so a
 //! decision predicts exactly what the broker will free.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 #[macro_use]
 mod mutant;
@@ -17,6 +20,7 @@ mod accounting;
 mod check;
 mod check_orphan;
 mod check_protections;
+mod compat;
 mod compiled;
 mod condense;
 mod config;
@@ -50,6 +54,7 @@ mod wording;
 pub use accounting::account;
 pub use check::{Violation, check};
 pub use check_orphan::check_orphan;
+pub use compat::act_on_any;
 pub use condense::condense;
 pub use config::{Action, AgeRule, GRACE_S, OrphanRules, PolicyConfig, PolicyError, Protect, Rule, SIGHTINGS, Trust};
 pub use context::Context;
@@ -68,7 +73,7 @@ pub use stored_protections::StoredProtections;
 pub use subscribers::{abridge, check_subscriber, decide_subscribers, holds, narrow, reinstate};
 pub use unevaluated::{next_step, not_evaluated};
 
-use trimtab_events::{Candidate, Decision, Verdict};
+use trimtab_events::{Candidate, Decision};
 
 /// Decides a candidate of any kind: one decision for a topic or ledger, and one for each subscriber of a log.
 pub fn decide_any(candidate: &Candidate, policy: &Policy, context: &Context<'_>) -> Vec<Decision> {
@@ -76,26 +81,6 @@ pub fn decide_any(candidate: &Candidate, policy: &Policy, context: &Context<'_>)
         Candidate::Ledger(topic) => vec![decide(topic, policy, context)],
         Candidate::Subscriber(log) => decide_subscribers(log, policy, context),
         Candidate::Orphan(ledger) => vec![decide_orphan(ledger, policy, context)],
-    }
-}
-
-/// Like [`decide_any`], but returns only the verdict of a decision without an action. Building its reasons and id is
-/// most of the work, and the decider does not use them.
-pub fn act_on_any(
-    candidate: &Candidate,
-    policy: &Policy,
-    context: &Context<'_>,
-) -> Vec<Result<Box<Decision>, Verdict>> {
-    let action_or_verdict = |decision: Decision| match decision.verdict.acts() {
-        true => Ok(Box::new(decision)),
-        false => Err(decision.verdict),
-    };
-    match candidate {
-        Candidate::Ledger(topic) => vec![decide::decide_action(topic, policy, context)],
-        Candidate::Subscriber(log) => {
-            decide_subscribers(log, policy, context).into_iter().map(action_or_verdict).collect()
-        }
-        Candidate::Orphan(ledger) => vec![action_or_verdict(decide_orphan(ledger, policy, context))],
     }
 }
 

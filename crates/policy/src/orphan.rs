@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use trimtab_events::internal::CURSOR_LEDGER;
 use trimtab_events::{
     Decision, DeleteOrphan, Evidence, GuardKind, LedgerContent, LedgerOwner, LedgerStage, Marks, OrphanCandidate,
-    Reason, ReferenceKind, TopicClass, Verdict, decision_id,
+    Reason, ReferenceKind, TopicClass, Verdict,
 };
 
 use crate::config::{Action, OrphanRules};
 use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, UNKNOWN, keep, reason, report, skip};
 use crate::wording::count;
 
 /// Decides what to do with one ledger: [`Verdict::DeleteOrphan`], `Keep`, `Skip` (a fact is unknown) or `Report`.
@@ -37,26 +37,11 @@ pub fn decide_orphan(ledger: &OrphanCandidate, policy: &Policy, context: &Contex
     });
     let bytes = ledger.content.present().and_then(|content| content.bytes).unwrap_or(0).max(0);
     Decision {
-        id: decision_id(context.target, &ledger.subject, &ledger.seen, policy.hash(), verdict),
-        scan: context.scan,
-        target: context.target.to_owned(),
-        subject: ledger.subject.clone(),
-        verdict,
-        seen: ledger.seen,
-        policy: policy.hash().to_owned(),
         ledgers: if acts { vec![ledger.ledger] } else { Vec::new() },
         bytes: if acts { bytes } else { 0 },
-        dropped_by_load: Vec::new(),
-        offloaded_copies: Vec::new(),
-        expire: Vec::new(),
-        consume: None,
         orphan,
-        holder: None,
-        revisit_ms: None,
         reasons: vec![reason],
-        decided_ms: context.now_ms,
-        not_before_ms: context.now_ms,
-        expires_ms: context.now_ms.saturating_add(policy.valid_ms()),
+        ..policy.new_decision(context, ledger.subject.clone(), ledger.seen, verdict)
     }
 }
 
@@ -111,18 +96,6 @@ fn report_only(ledger: &OrphanCandidate) -> Option<(&'static str, &str)> {
     })
 }
 
-fn keep<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Keep, reason(rule, message)))
-}
-
-fn unknown<T>(message: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Skip, reason(UNKNOWN, message)))
-}
-
-fn report<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Report, reason(rule, message)))
-}
-
 /// Describes a ledger's content for a message.
 fn describe_content(owner: &LedgerOwner) -> String {
     use trimtab_events::OwnedKind::{Compacted, Cursor, Data, DelayedBucket, Schema};
@@ -140,14 +113,14 @@ fn describe_content(owner: &LedgerOwner) -> String {
 /// Requires custom metadata that identifies the ledger as Pulsar's and names its topic.
 fn require_pulsar_owner(ledger: &OrphanCandidate) -> Result<&LedgerOwner, Ruled> {
     if let Evidence::Unknown(why) = &ledger.content {
-        return unknown(format!("cannot read the ledger's metadata: {why}"));
+        return skip(UNKNOWN, format!("cannot read the ledger's metadata: {why}"));
     }
     match &ledger.marks {
         Marks::None => keep("foreign", "the ledger's metadata names no application; only Pulsar's ledgers are deleted"),
         Marks::Other { application } => {
             keep("foreign", format!("the ledger belongs to {application:?}; only Pulsar's ledgers are deleted"))
         }
-        Marks::Unknown { why } => unknown(format!("cannot determine the ledger's owner: {why}")),
+        Marks::Unknown { why } => skip(UNKNOWN, format!("cannot determine the ledger's owner: {why}")),
         Marks::Pulsar(owner) => Ok(owner),
     }
 }
@@ -169,7 +142,9 @@ fn require_unreferenced(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             let by: Vec<String> = by.iter().map(|r| format!("{} {}", r.kind.name(), r.by)).collect();
             keep("referenced", format!("the ledger is in use by {}", by.join(", ")))
         }
-        Evidence::Unknown(why) => unknown(format!("cannot read all metadata that may reference the ledger: {why}")),
+        Evidence::Unknown(why) => {
+            skip(UNKNOWN, format!("cannot read all metadata that may reference the ledger: {why}"))
+        }
     }
 }
 
@@ -188,7 +163,9 @@ fn require_below_ceiling(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             );
         }
         Evidence::Absent => return keep("ceiling", "no metadata references any ledger, so no id is known to be safe"),
-        Evidence::Unknown(why) => return unknown(format!("cannot determine the highest referenced ledger id: {why}")),
+        Evidence::Unknown(why) => {
+            return skip(UNKNOWN, format!("cannot determine the highest referenced ledger id: {why}"));
+        }
     }
     match &ledger.ceiling.handed_out {
         Evidence::Present(next) if id < *next => Ok(()),
@@ -197,9 +174,9 @@ fn require_below_ceiling(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             "ceiling",
             format!("ids from {next} on were allocated after the scan began, so the ledger may still be in creation"),
         ),
-        Evidence::Absent => unknown("cannot determine which ledger ids were allocated before the scan began"),
+        Evidence::Absent => skip(UNKNOWN, "cannot determine which ledger ids were allocated before the scan began"),
         Evidence::Unknown(why) => {
-            unknown(format!("cannot determine which ledger ids were allocated before the scan began: {why}"))
+            skip(UNKNOWN, format!("cannot determine which ledger ids were allocated before the scan began: {why}"))
         }
     }
 }
@@ -217,11 +194,11 @@ fn times_of(ledger: &OrphanCandidate) -> [Option<i64>; 3] {
 fn require_min_age(ledger: &OrphanCandidate, rules: &OrphanRules, now_ms: i64) -> Result<(), Ruled> {
     let now = agreed_now(ledger, now_ms);
     if now <= 0 {
-        return unknown("the scan found no timestamp in the metadata to measure the ledger's age from");
+        return skip(UNKNOWN, "the scan found no timestamp in the metadata to measure the ledger's age from");
     }
     let times: Vec<i64> = times_of(ledger).into_iter().flatten().collect();
     if let Some(invalid) = times.iter().find(|time| **time <= 0 || **time > now) {
-        return unknown(format!("the ledger has a timestamp ({invalid}) that is invalid or in the future"));
+        return skip(UNKNOWN, format!("the ledger has a timestamp ({invalid}) that is invalid or in the future"));
     }
     let newest = times.into_iter().chain([ledger.clock.written_after_ms]).max().unwrap_or(now);
     let age_s = (now - newest) / 1000;
@@ -239,7 +216,7 @@ fn require_closed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             "the ledger was never closed and may have a live writer; recover it with a BookKeeper client first, \
                  which fences the writer",
         ),
-        Evidence::Absent | Evidence::Unknown(_) => unknown("cannot tell whether the ledger is closed"),
+        Evidence::Absent | Evidence::Unknown(_) => skip(UNKNOWN, "cannot tell whether the ledger is closed"),
     }
 }
 
@@ -255,7 +232,7 @@ fn require_unprotected(
         TopicClass::LegacyName => {
             return keep("legacy-name", "the ledger belongs to a topic with a name from before Pulsar 2.0");
         }
-        TopicClass::UnknownName => return unknown("the ledger's topic has an unrecognised name format"),
+        TopicClass::UnknownName => return skip(UNKNOWN, "the ledger's topic has an unrecognised name format"),
     }
     let rule = policy.effective_rule(context.target, &owner.topic, true, None);
     let protection = policy.orphan_protection(context.target, ledger, context.now_ms);
@@ -289,7 +266,7 @@ fn require_namespace(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             "the ledger's namespace has no policies in this metadata store; they may be in another store, so \
                  review the ledger manually",
         ),
-        Evidence::Unknown(why) => unknown(format!("cannot tell whether the ledger's namespace exists: {why}")),
+        Evidence::Unknown(why) => skip(UNKNOWN, format!("cannot tell whether the ledger's namespace exists: {why}")),
     }
 }
 
@@ -304,7 +281,7 @@ fn require_no_missing_ledgers(ledger: &OrphanCandidate) -> Result<(), Ruled> {
             ),
         ),
         Evidence::Unknown(why) => {
-            unknown(format!("cannot tell whether all ledgers of the ledger's topic exist: {why}"))
+            skip(UNKNOWN, format!("cannot tell whether all ledgers of the ledger's topic exist: {why}"))
         }
     }
 }
@@ -312,11 +289,11 @@ fn require_no_missing_ledgers(ledger: &OrphanCandidate) -> Result<(), Ruled> {
 /// The deletion is conditional on the nodes that could reference the ledger, so each must be known to exist or not.
 fn require_known_guards(ledger: &OrphanCandidate, rules: &OrphanRules) -> Result<(), Ruled> {
     if ledger.guards.is_empty() {
-        return unknown("cannot determine which node could reference the ledger");
+        return skip(UNKNOWN, "cannot determine which node could reference the ledger");
     }
     for guard in &ledger.guards {
         match (&guard.node, guard.kind) {
-            (Evidence::Unknown(why), _) => return unknown(format!("cannot read {}: {why}", guard.path)),
+            (Evidence::Unknown(why), _) => return skip(UNKNOWN, format!("cannot read {}: {why}", guard.path)),
             (Evidence::Absent, GuardKind::Topic) if !rules.absent_topics => {
                 return report(
                     "owner-unchecked",

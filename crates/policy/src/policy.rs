@@ -7,11 +7,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use trimtab_events::names::{Alias, Pattern, PatternSet};
-use trimtab_events::{LedgerCandidate, Partition};
+use trimtab_events::{Decision, LedgerCandidate, Partition, Seen, Verdict, decision_id};
 
 use crate::compiled::{CompiledRule, names_of};
 use crate::config::{AgeRule, OrphanRules, PolicyConfig, PolicyError, Rule};
 use crate::consent::LoadSettings;
+use crate::context::Context;
 use crate::stored_protections::StoredProtections;
 
 /// A validated and compiled policy.
@@ -92,18 +93,8 @@ impl Policy {
         &self.hash
     }
 
-    /// The rule selected for a topic, if any.
-    pub fn rule_for(&self, target: &str, subject: &str, partition: bool) -> Option<&Rule> {
-        self.select(target, subject, partition, None).next().map(|at| &self.rules[at].rule)
-    }
-
-    /// The rule selected for a subscriber of a topic, if any.
-    pub fn rule_for_subscriber(&self, target: &str, log: &str, partition: bool, subscription: &str) -> Option<&Rule> {
-        self.select(target, log, partition, Some(subscription)).next().map(|at| &self.rules[at].rule)
-    }
-
     /// The indexes of the rules whose globs match the full path.
-    fn select(
+    pub(crate) fn select(
         &self,
         target: &str,
         subject: &str,
@@ -189,14 +180,36 @@ impl Policy {
         self.rules.iter().any(|c| c.rule.stale_after_s.is_some() && c.matches(target, &[name, base]))
     }
 
-    /// Whether any rule sets `stale_after`.
-    pub fn judges_any_subscriber(&self) -> bool {
-        self.config.rules.iter().any(|rule| rule.stale_after_s.is_some())
-    }
-
-    /// How long a decision stays valid, in milliseconds.
-    pub(crate) fn valid_ms(&self) -> i64 {
-        self.config.valid_s.saturating_mul(1000)
+    /// A decision that has no effects or reasons yet.
+    pub(crate) fn new_decision(
+        &self,
+        context: &Context<'_>,
+        subject: String,
+        seen: Seen,
+        verdict: Verdict,
+    ) -> Decision {
+        Decision {
+            id: decision_id(context.target, &subject, &seen, &self.hash, verdict),
+            scan: context.scan,
+            target: context.target.to_owned(),
+            subject,
+            verdict,
+            seen,
+            policy: self.hash.clone(),
+            ledgers: Vec::new(),
+            bytes: 0,
+            dropped_by_load: Vec::new(),
+            offloaded_copies: Vec::new(),
+            expire: Vec::new(),
+            consume: None,
+            orphan: None,
+            holder: None,
+            revisit_ms: None,
+            reasons: Vec::new(),
+            decided_ms: context.now_ms,
+            not_before_ms: context.now_ms,
+            expires_ms: context.now_ms.saturating_add(self.config.valid_s.saturating_mul(1000)),
+        }
     }
 
     /// The conditions for deleting an unreferenced ledger.

@@ -1,13 +1,14 @@
 //! Turns a page of candidates into signed decisions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
+use parking_lot::Mutex;
 use tracing::{Span, info_span, warn};
 use trimtab_bus::{Published, Role};
 use trimtab_events::{Body, Candidate, Event, Invalid, Page, Trace, Verdict};
-use trimtab_policy::{Context, Policy, act_on_any};
+use trimtab_policy::{Context, Policy, decide_any};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::{BatchSigner, SignError, Signer};
@@ -32,20 +33,13 @@ impl Decider {
     /// Creates a decider that applies `policy` and signs with `signer`.
     pub fn new(policy: Policy, signer: Signer, clock: Clock, instance: &str, metrics: Arc<Metrics>) -> Decider {
         let source = source("decider", instance);
-        Decider {
-            policy,
-            signer,
-            batch_signer: BatchSigner::default(),
-            clock,
-            source,
-            metrics,
-            warned: Mutex::default(),
-        }
+        let (batch_signer, warned) = Default::default();
+        Decider { policy, signer, batch_signer, clock, source, metrics, warned }
     }
 
     /// A scanner sends only candidates that get an action under its own policy. Logs once per scan.
     fn warn_dropped(&self, scan: Uuid, subject: &str) {
-        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).replace(scan) != Some(scan) {
+        if self.warned.lock().replace(scan) != Some(scan) {
             warn!(
                 %scan,
                 subject,
@@ -65,14 +59,14 @@ impl Decider {
     ) -> Vec<Result<Event, Invalid>> {
         let span = Span::current();
         let mut actions = Vec::new();
-        for decided in act_on_any(candidate, &self.policy, context) {
-            let verdict = decided.as_ref().map_or_else(|verdict| *verdict, |decision| decision.verdict);
+        for decision in decide_any(candidate, &self.policy, context) {
+            let verdict = decision.verdict;
             *verdicts.entry(verdict).or_default() += 1;
             span.record("trimtab.verdict", verdict.name());
-            if let Ok(decision) = decided {
+            if verdict.acts() {
                 let (now, id) = (timestamp(context.now_ms), decision.id.to_string());
                 let trace = telemetry::trace_of(&span);
-                actions.push(Event::new(id, &self.source, context.target, now, trace, *decision));
+                actions.push(Event::new(id, &self.source, context.target, now, trace, decision));
             }
         }
         actions
@@ -84,7 +78,7 @@ impl Decider {
         target: &str,
         page: Page<C>,
         kind: fn(Box<C>) -> Candidate,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<(), Failure> {
         let Page { scan, candidates, traces, .. } = page;
         let context = Context { scan, target, now_ms: self.clock.now_ms() };
@@ -114,14 +108,14 @@ impl Decider {
         }
         // An oversized decision must not hold back the others, so the page is dead-lettered after they are published.
         let (actions, oversized): (Vec<_>, Vec<_>) = actions.into_iter().partition(Result::is_ok);
-        self.sign_and_publish(actions.into_iter().flatten().collect(), out).await?;
+        self.sign_and_publish(actions.into_iter().flatten().collect(), publisher).await?;
         match oversized.into_iter().find_map(Result::err) {
             Some(e) => Err(Failure::new(Class::Invalid, format!("{e}; use `plan` and `apply` for this resource"))),
             None => Ok(()),
         }
     }
 
-    async fn sign_and_publish(&self, actions: Vec<Event>, out: &Publisher) -> Result<(), Failure> {
+    async fn sign_and_publish(&self, actions: Vec<Event>, publisher: &Publisher) -> Result<(), Failure> {
         if actions.is_empty() {
             return Ok(());
         }
@@ -130,7 +124,7 @@ impl Decider {
             Failure::new(class, e)
         };
         let actions = self.batch_signer.sign(&self.signer, actions).await.map_err(signing_failed)?;
-        let emitted = out.emit_all(&actions).await?;
+        let emitted = publisher.emit_all(&actions).await?;
         for (event, _) in actions.iter().zip(emitted).filter(|(_, published)| *published == Published::Outstanding) {
             tracing::debug!(
                 subject = event.subject,
@@ -146,15 +140,18 @@ impl Worker for Decider {
         Role::Decider
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
-        async move {
-            match body {
-                Body::LedgerPage(page) => self.decide_page(&event.target, page, Candidate::Ledger, out).await,
-                Body::SubscriberPage(page) => self.decide_page(&event.target, page, Candidate::Subscriber, out).await,
-                Body::OrphanPage(page) => self.decide_page(&event.target, page, Candidate::Orphan, out).await,
-                _ => Err(Failure::new(Class::Invalid, "a decider accepts only pages of candidates")),
-            }
+    fn handle<'a>(
+        &'a self,
+        event: &'a Event,
+        body: Body,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        let target = &event.target;
+        match body {
+            Body::LedgerPage(page) => self.decide_page(target, page, Candidate::Ledger, publisher).boxed(),
+            Body::SubscriberPage(page) => self.decide_page(target, page, Candidate::Subscriber, publisher).boxed(),
+            Body::OrphanPage(page) => self.decide_page(target, page, Candidate::Orphan, publisher).boxed(),
+            _ => async { Err(Failure::new(Class::Invalid, "a decider accepts only pages of candidates")) }.boxed(),
         }
-        .boxed()
     }
 }

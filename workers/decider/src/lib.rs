@@ -2,6 +2,8 @@
 //!
 //! It takes pages of candidates from the scanners and publishes to the executors. Other decisions are only counted. The
 //! rules themselves are in `trimtab-policy`.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility.
 
 mod decide;
 

@@ -57,11 +57,11 @@ pub(super) fn evaluate(
         if verdict == Verdict::Keep
             && assuming(LastLedger::Closed { entries, bytes: 1, closed_ms }).0.is_ok_and(|other| other != verdict)
         {
-            let says = format!(
+            let message = format!(
                 "the size of the last ledger, {last}, is unknown; unless it is empty, it may be due or held by a cursor, \
                  which --from zk://… shows"
             );
-            found.reasons = vec![reason(LAST_LEDGER, says)];
+            found.reasons = vec![reason(LAST_LEDGER, message)];
         }
         return Ok(verdict);
     }
@@ -81,13 +81,13 @@ pub(super) fn evaluate(
     }
     match likely {
         Some(Verdict::StartClock) => {
-            let says = "only the last ledger (size unknown) remains, and it is past retention; loading the topic restarts \
-                        its retention time, and a later trim frees it";
+            let message = "only the last ledger (size unknown) remains, and it is past retention; loading the topic \
+                        restarts its retention time, and a later trim frees it";
             (verdict, found.revisit_ms) = (Verdict::StartClock, estimated.revisit_ms);
-            found.reasons = vec![reason("start-clock", says)];
+            found.reasons = vec![reason("start-clock", message)];
         }
         Some(likely) => {
-            let says = match estimated.ledgers.contains(&last) {
+            let message = match estimated.ledgers.contains(&last) {
                 true => format!("the last ledger, {last}, may also be freed, size unknown"),
                 false => {
                     format!("more ledgers may be over the size limit, because the size of ledger {last} is unknown")
@@ -100,7 +100,7 @@ pub(super) fn evaluate(
                 "no ledger is certainly due; the broker frees what is past its limits and held by no cursor"
                     .clone_into(&mut first.says);
             }
-            found.reasons.push(reason(LAST_LEDGER, says));
+            found.reasons.push(reason(LAST_LEDGER, message));
         }
         None => {}
     }
@@ -113,9 +113,9 @@ fn undecided(topic: &LedgerCandidate, question: &str) -> Ruled {
     match topic.last.gap() {
         Some(Gap::NotReported(why)) => super::unknown(format!("{question} depends on the last ledger: {why}")),
         _ => {
-            let says =
+            let message =
                 format!("{question} depends on the last ledger, which only a broker of Pulsar 5.0 reports safely");
-            (Verdict::Skip, reason(NEEDS_METADATA, says))
+            (Verdict::Skip, reason(NEEDS_METADATA, message))
         }
     }
 }

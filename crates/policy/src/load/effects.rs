@@ -32,10 +32,10 @@ struct Prediction<'a> {
 }
 
 fn exposed(threat: Threat) -> Ruled {
-    let says = format!("if the topic is loaded, {threat}; secure that data with Pulsar's own policies first");
+    let message = format!("if the topic is loaded, {threat}; secure that data with Pulsar's own policies first");
     match threat.kept_by.rule == PROTECTED {
-        true => (Verdict::Keep, Reason { says, ..threat.kept_by }),
-        false => (Verdict::Report, reason(UNSAFE_LOAD, says)),
+        true => (Verdict::Keep, Reason { says: message, ..threat.kept_by }),
+        false => (Verdict::Report, reason(UNSAFE_LOAD, message)),
     }
 }
 

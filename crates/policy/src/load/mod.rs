@@ -99,8 +99,8 @@ pub fn explain_unread(
         _ if topic.class != TopicClass::User => {}
         Some(held) if !topic.ledgers.is_not_read() => withdraw(decision, Verdict::Keep, vec![held]),
         Some(held) => {
-            let says = format!("{}; its size is unknown, because its namespace was not woken", held.says);
-            withdraw(decision, Verdict::Keep, vec![Reason { says, ..held }]);
+            let message = format!("{}; its size is unknown, because its namespace was not woken", held.says);
+            withdraw(decision, Verdict::Keep, vec![Reason { says: message, ..held }]);
         }
         None => withdraw(decision, Verdict::Report, vec![reason(NOT_WOKEN, why.says.clone())]),
     }

@@ -1,7 +1,7 @@
 //! Excludes topics that are not user topics, and topics with unknown facts, from further evaluation.
 
 use trimtab_events::internal::v1::{Gap, HasGap};
-use trimtab_events::{Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict};
+use trimtab_events::{Cursor, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict};
 
 use crate::config::Rule;
 use crate::wording::count;
@@ -19,41 +19,68 @@ pub(crate) fn reason(rule: &'static str, message: impl Into<String>) -> Reason {
     Reason { rule: rule.into(), says: message.into(), inputs: Default::default() }
 }
 
+pub(crate) fn keep<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Keep, reason(rule, message)))
+}
+
+pub(crate) fn skip<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Skip, reason(rule, message)))
+}
+
+pub(crate) fn report<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Report, reason(rule, message)))
+}
+
+pub(crate) fn nothing<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Nothing, reason(rule, message)))
+}
+
+/// Skips a resource because a fact could not be read.
+pub(crate) fn unknown(message: impl Into<String>) -> Ruled {
+    (Verdict::Skip, reason(UNKNOWN, message))
+}
+
+pub(crate) fn cursors_of(topic: &LedgerCandidate) -> Result<&[Cursor], Ruled> {
+    match &topic.cursors {
+        Evidence::Present(cursors) => Ok(cursors),
+        Evidence::Absent => Ok(&[]),
+        Evidence::Unknown(why) => Err(unknown(format!("cannot read the topic's cursors: {why}"))),
+    }
+}
+
 /// Excludes everything but a readable user topic of an intact namespace, in the order in which a broker checks.
 ///
 /// # Errors
 /// The verdict that ends the evaluation.
 pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), Ruled> {
-    let skip = |rule: &'static str, message: String| Err((Verdict::Skip, reason(rule, message)));
     match topic.class {
         TopicClass::User => {}
-        TopicClass::System => return skip("system-topic", "Pulsar manages this topic itself".into()),
+        TopicClass::System => return skip("system-topic", "Pulsar manages this topic itself"),
         TopicClass::LegacyName => {
             return skip(
                 "legacy-name",
-                "the topic's name has the format from before Pulsar 2.0, which the admin API no longer serves".into(),
+                "the topic's name has the format from before Pulsar 2.0, which the admin API no longer serves",
             );
         }
-        TopicClass::UnknownName => return skip(UNKNOWN, "the topic's name has an unrecognised format".into()),
+        TopicClass::UnknownName => return skip(UNKNOWN, "the topic's name has an unrecognised format"),
     }
     let policies = match &topic.policies {
         Evidence::Present(policies) if policies.deleted => {
-            return skip("namespace-deleted", "the topic's namespace is being deleted".into());
+            return skip("namespace-deleted", "the topic's namespace is being deleted");
         }
         Evidence::Present(policies) => policies,
         Evidence::Absent => {
             return skip(
                 "namespace-missing",
                 "the topic's namespace has no policies; a trim would return an error and delete by the broker's \
-                     defaults, so trimtab does not request one"
-                    .into(),
+                     defaults, so trimtab does not request one",
             );
         }
         Evidence::Unknown(why) => return skip(UNKNOWN, format!("cannot read the namespace's policies: {why}")),
     };
     exclude_stray_partition(&topic.partition)?;
     if topic.shadow {
-        return skip("shadow-topic", "the listed ledgers belong to the source topic".into());
+        return skip("shadow-topic", "the listed ledgers belong to the source topic");
     }
     // A broker that has `__change_events` open applies the policies set since then when it trims. It does not apply
     // them to expiry; see `expires_unseen`.
@@ -62,12 +89,10 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
     }
     match &topic.ledgers {
         Evidence::Present(ledgers) if !in_order(ledgers) => {
-            skip(UNKNOWN, "the topic's ledger list is not sorted by id, or has a duplicate".into())
+            skip(UNKNOWN, "the topic's ledger list is not sorted by id, or has a duplicate")
         }
         Evidence::Present(ledgers) if !ledgers.is_empty() => Ok((policies, ledgers)),
-        Evidence::Present(_) | Evidence::Absent => {
-            Err((Verdict::Nothing, reason("no-ledgers", "the topic's ledger list is empty")))
-        }
+        Evidence::Present(_) | Evidence::Absent => nothing("no-ledgers", "the topic's ledger list is empty"),
         Evidence::Unknown(why) => skip(UNKNOWN, format!("cannot read the topic's ledger list: {why}")),
     }
 }
@@ -97,30 +122,22 @@ fn exclude_stray_partition(partition: &Partition) -> Result<(), Ruled> {
     let Partition::Of { index, count: partition_count } = partition else { return Ok(()) };
     match partition_count {
         Evidence::Present(partitions) if index < partitions => Ok(()),
-        Evidence::Present(partitions) => Err((
-            Verdict::Report,
-            reason(
-                "stray-partition",
-                format!(
-                    "this is partition {index} of a topic with {}, so a broker refuses to load or trim it (409); \
+        Evidence::Present(partitions) => report(
+            "stray-partition",
+            format!(
+                "this is partition {index} of a topic with {}, so a broker refuses to load or trim it (409); \
                      create the missing partitions or delete this one",
-                    count(*partitions, "partition")
-                ),
+                count(*partitions, "partition")
             ),
-        )),
-        Evidence::Absent => Err((
-            Verdict::Report,
-            reason(
-                "stray-partition",
-                "the partitioned topic has no metadata, so a broker refuses to load or trim this partition \
+        ),
+        Evidence::Absent => report(
+            "stray-partition",
+            "the partitioned topic has no metadata, so a broker refuses to load or trim this partition \
                      (409); recreate the partitioned topic or delete the partition",
-            ),
-        )),
+        ),
         // The count is read only if an action is possible (see `needs`). `unread` refuses to act without it.
         Evidence::Unknown(_) if partition_count.is_not_read() => Ok(()),
-        Evidence::Unknown(why) => {
-            Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's partition count: {why}"))))
-        }
+        Evidence::Unknown(why) => skip(UNKNOWN, format!("cannot read the topic's partition count: {why}")),
     }
 }
 
@@ -142,9 +159,7 @@ pub fn expires_unseen(verdict: Verdict, policies: &Policies) -> Result<(), Ruled
 /// The verdict that ends the evaluation.
 pub fn unread(partition: &Partition) -> Result<(), Ruled> {
     match partition {
-        Partition::Of { count, .. } if count.is_not_read() => {
-            Err((Verdict::Skip, reason(UNKNOWN, "the topic's partition count was not read")))
-        }
+        Partition::Of { count, .. } if count.is_not_read() => skip(UNKNOWN, "the topic's partition count was not read"),
         Partition::Of { .. } | Partition::None => Ok(()),
     }
 }

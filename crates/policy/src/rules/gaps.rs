@@ -6,6 +6,7 @@ use trimtab_events::{Cursor, LastLedger, LedgerInfo, LedgerSet, Reason, Retentio
 use super::cursors::old_enough;
 use super::exclude::{Ruled, reason};
 use super::retention::Ledger;
+use crate::rules::exclude::skip;
 use crate::unevaluated::NEEDS_METADATA;
 
 /// Fails if `ledger` may be older than `limit_s`, and its close time is unknown. The last ledger was closed no earlier
@@ -14,7 +15,7 @@ pub(crate) fn require_close_time(ledger: &Ledger, listed_ms: i64, limit_s: i64, 
     let is_omitted = ledger.really_closed_ms.map(LedgerTime::parse) == Some(LedgerTime::Omitted);
     if ledger.last && is_omitted && old_enough(Some(listed_ms), limit_s, now_ms) {
         let message = format!("the close time of the last ledger, {}, is unknown, and it may be due", ledger.id);
-        return Err((Verdict::Skip, reason(NEEDS_METADATA, message)));
+        return skip(NEEDS_METADATA, message);
     }
     Ok(())
 }
@@ -25,7 +26,7 @@ pub(crate) fn require_last_size(last: &LastLedger, retention: Retention) -> Resu
         if LedgerTime::parse(*closed_ms) == LedgerTime::Omitted);
     if is_unverified && (retention.minutes == 0 || retention.mib >= 0) {
         let message = "a rule keeps data, and the broker reports an unreadable last ledger like an empty one";
-        return Err((Verdict::Skip, reason(NEEDS_METADATA, message)));
+        return skip(NEEDS_METADATA, message);
     }
     Ok(())
 }

@@ -96,11 +96,10 @@ fn last_ledger(info: &LedgerInfo, last: &LastLedger) -> Option<Ledger> {
             really_closed_ms: Some(*closed_ms),
             ..base
         }),
-        (LastLedger::Open | LastLedger::Unknown { .. }, false) => {
+        (LastLedger::Open, _) | (LastLedger::Unknown { .. }, false) => {
             Some(Ledger { open: true, entries: i64::MAX, ..base })
         }
         // The list marks the ledger as closed, so its figures apply, unless BookKeeper reports it as open.
-        (LastLedger::Open, true) => Some(Ledger { open: true, entries: i64::MAX, ..base }),
         (_, true) => {
             let entries = info.entries.unwrap_or(i64::MAX);
             (entries > 0).then(|| Ledger { entries, bytes: info.bytes.unwrap_or(0).max(0), ..base })

@@ -18,9 +18,7 @@ pub(super) fn grace_verdict(
             let message = format!(
                 "a grace period of {grace_s} s starts; a later scan proposes the action if the subscriber stays idle"
             );
-            let mut one = Evaluation::from((Verdict::Mark, reason("mark", message)));
-            one.consume = Some(consume());
-            Some(one)
+            Some(Evaluation { consume: Some(consume()), ..(Verdict::Mark, reason("mark", message)).into() })
         }
         Grace::Until(at_ms) => {
             let left_s = at_ms.saturating_sub(now_ms) / 1000;

@@ -1,17 +1,18 @@
 //! Evaluates the subscribers of a Hedwig topic. A range can be freed only if it is closed and every subscriber has
 //! consumed it.
 
-use trimtab_events::{
-    Consume, Evidence, HedwigRange, HedwigTopic, Holder, Position, Stale, SubscriberCandidate, Verdict,
-};
+use trimtab_events::{Evidence, HedwigRange, HedwigTopic, Holder, Position, Subscriber, SubscriberCandidate, Verdict};
 
-use super::grace::grace_period_s;
+use super::backlog::{Held, Idle, NO_UNDO, Terms};
 use super::verdicts::{Prediction, StaleSubscriber, assign_verdicts};
 use super::{Evaluation, limits, stale};
 use crate::config::Action;
 use crate::context::Context;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, keep, nothing, reason, report, unknown};
 use crate::wording::count;
+
+pub(super) const TERMS: Terms =
+    Terms { unit: "messages", unit_note: "", subscriber: "subscription", reaches_last_ledger: true, undo: NO_UNDO };
 
 /// Evaluates every subscriber. The first check that applies determines the verdict.
 pub(super) fn evaluate(
@@ -19,96 +20,62 @@ pub(super) fn evaluate(
     topic: &HedwigTopic,
     settings: &stale::Settings<'_>,
     context: &Context<'_>,
-) -> Vec<Evaluation> {
-    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
+) -> Result<Vec<Evaluation>, Ruled> {
     let ranges = match &topic.ranges {
         Evidence::Present(ranges) => ranges.as_slice(),
         Evidence::Absent => &[],
-        Evidence::Unknown(why) => {
-            return all((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's ledger ranges: {why}"))));
-        }
+        Evidence::Unknown(why) => return Err(unknown(format!("cannot read the topic's ledger ranges: {why}"))),
     };
-    if let Err(message) = validate_ranges(ranges) {
-        return all((Verdict::Skip, reason(UNKNOWN, message)));
-    }
+    validate_ranges(ranges)?;
     if topic.pointers.len() != log.subscribers.len() {
-        return all((Verdict::Skip, reason(UNKNOWN, "the positions of some subscribers were not read")));
+        return Err(unknown("the positions of some subscribers were not read"));
     }
     let closed = ranges.iter().rev().find_map(|range| Some((range.ledger, range.end?)));
     let bounded = !topic.pointers.is_empty() && topic.pointers.iter().all(|pointer| pointer.bound > 0);
-    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
-    let mut found = Vec::new();
-    for (index, (subscriber, pointer)) in log.subscribers.iter().zip(&topic.pointers).enumerate() {
-        let one = (|| {
-            let consumed = match &pointer.consumed {
-                Evidence::Present(consumed) => *consumed,
-                Evidence::Absent => {
-                    return Err((Verdict::Skip, reason(UNKNOWN, "the subscriber has no stored position")));
-                }
-                Evidence::Unknown(why) => {
-                    return Err((
-                        Verdict::Skip,
-                        reason(UNKNOWN, format!("cannot read the subscriber's position: {why}; a hub treats it as 0")),
-                    ));
-                }
-            };
-            if ranges.is_empty() {
-                return Err((Verdict::Nothing, reason("no-ledgers", "the topic has no ledger ranges")));
+    let evaluate_one = |index: usize| {
+        let (subscriber, pointer) = (&log.subscribers[index], &topic.pointers[index]);
+        let consumed = match &pointer.consumed {
+            Evidence::Present(consumed) => *consumed,
+            Evidence::Absent => return Err(unknown("the subscriber has no stored position")),
+            Evidence::Unknown(why) => {
+                return Err(unknown(format!("cannot read the subscriber's position: {why}; a hub treats it as 0")));
             }
-            let rule = stale::require_unprotected(log, index, settings, context)?;
-            let stale = stale::require_stale(subscriber, None, rule, context)?;
-            if rule.is_some_and(|rule| rule.action == Action::Delete) {
-                let message = "a hub would delete the subscriber even while it is connected, \
-                    so trimtab never requests that; use action = \"reclaim\"";
-                return Err((Verdict::Report, reason("no-delete", message)));
-            }
-            if bounded {
-                let message =
-                    "every subscriber of the topic has a message bound, so the hub releases older messages itself";
-                return Err((Verdict::Keep, reason("bounded", message)));
-            }
-            let Some((ledger, end)) = closed.filter(|(_, end)| consumed < *end) else {
-                return Err((
-                    Verdict::Nothing,
-                    reason("caught-up", "the subscriber has consumed all closed ledger ranges"),
-                ));
-            };
-            let gap = end - consumed;
-            if u64::try_from(gap).is_ok_and(|gap| gap < topic.consume_interval) {
-                let message = format!(
-                    "the move of {} is below the hubs' consume_interval ({}), so a hub would not persist it",
-                    count(gap, "message"),
-                    topic.consume_interval
-                );
-                return Err((Verdict::Nothing, reason("gap-below-interval", message)));
-            }
-            if let Some(rule) = rule.filter(|rule| rule.retains()) {
-                limits::hedwig(topic, rule, context.now_ms)?;
-            }
-            let from = Position { ledger: ledger_of(ranges, consumed), entry: consumed };
-            let consume = Consume {
-                log: log.subject.clone(),
-                subscription: subscriber.name.clone(),
-                from,
-                to: Position { ledger, entry: end },
-                messages: gap,
-                grace_s: grace_period_s(rule),
-                stale: vec![Stale {
-                    subscription: subscriber.name.clone(),
-                    progress: stale.progress,
-                    history: stale.history,
-                }],
-            };
-            Ok(StaleSubscriber { index, rule: stale.rule, consume, why: stale.why })
-        })();
-        match one {
-            Ok(candidate) => found.push(candidate),
-            Err(ruled) => results[index] = Some(ruled.into()),
+        };
+        if ranges.is_empty() {
+            return nothing("no-ledgers", "the topic has no ledger ranges");
         }
-    }
+        let rule = stale::require_unprotected(log, index, settings, context)?;
+        let stale = stale::require_stale(subscriber, None, rule, context)?;
+        if rule.is_some_and(|rule| rule.action == Action::Delete) {
+            let message = "a hub would delete the subscriber even while it is connected, \
+                so trimtab never requests that; use action = \"reclaim\"";
+            return report("no-delete", message);
+        }
+        if bounded {
+            let message =
+                "every subscriber of the topic has a message bound, so the hub releases older messages itself";
+            return keep("bounded", message);
+        }
+        let Some((ledger, end)) = closed.filter(|(_, end)| consumed < *end) else {
+            return nothing("caught-up", "the subscriber has consumed all closed ledger ranges");
+        };
+        let gap = end - consumed;
+        if u64::try_from(gap).is_ok_and(|gap| gap < topic.consume_interval) {
+            let message = format!(
+                "the move of {} is below the hubs' consume_interval ({}), so a hub would not persist it",
+                count(gap, "message"),
+                topic.consume_interval
+            );
+            return nothing("gap-below-interval", message);
+        }
+        if let Some(rule) = rule.filter(|rule| rule.retains()) {
+            limits::hedwig(topic, rule, context.now_ms)?;
+        }
+        let from = Position { ledger: ledger_of(ranges, consumed), entry: consumed };
+        Ok(StaleSubscriber::new(log, index, stale, [from, Position { ledger, entry: end }], gap))
+    };
     let predict = |moved: &[&StaleSubscriber<'_>]| predict_freed(log, topic, ranges, moved);
-    assign_verdicts(log, &mut results, found, context, &predict);
-    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
+    Ok(assign_verdicts(log, context, &evaluate_one, &predict))
 }
 
 pub(super) fn holds(topic: &HedwigTopic, index: usize) -> bool {
@@ -119,22 +86,15 @@ pub(super) fn holds(topic: &HedwigTopic, index: usize) -> bool {
 }
 
 /// Requires range ends that never decrease, and that only the last range is open. A hub rejects anything else too.
-fn validate_ranges(ranges: &[HedwigRange]) -> Result<(), String> {
+fn validate_ranges(ranges: &[HedwigRange]) -> Result<(), Ruled> {
     let mut before = 0;
     for (index, range) in ranges.iter().enumerate() {
+        let invalid = |fault: &str| unknown(format!("the topic's ledger ranges are invalid: range {index} {fault}"));
         match range.end {
             Some(end) if end >= before => before = end,
-            Some(end) => {
-                return Err(format!(
-                    "the topic's ledger ranges are invalid: range {index} ends at {end}, before the previous range"
-                ));
-            }
+            Some(end) => return Err(invalid(&format!("ends at {end}, before the previous range"))),
             None if index + 1 == ranges.len() => {}
-            None => {
-                return Err(format!(
-                    "the topic's ledger ranges are invalid: range {index} is open, but is not the last"
-                ));
-            }
+            None => return Err(invalid("is open, but is not the last")),
         }
     }
     Ok(())
@@ -180,5 +140,16 @@ fn predict_freed(
         ),
         None => "nothing would be freed".to_owned(),
     };
-    Prediction { ledgers, bytes: 0, refusal: Some((Verdict::Blocked, reason("pinned-by-other", message))), holder }
+    Prediction::refused((Verdict::Blocked, reason("pinned-by-other", message)), holder)
+}
+
+pub(super) fn held_by(topic: &HedwigTopic, index: usize, subscriber: &Subscriber, now_ms: i64) -> Option<Held> {
+    let end = topic.ranges.present()?.iter().rev().find_map(|range| range.end)?;
+    let consumed = *topic.pointers.get(index)?.consumed.present()?;
+    let messages = u64::try_from(end.saturating_sub(consumed)).ok().filter(|messages| *messages > 0)?;
+    let idle = match subscriber.stored_ms {
+        stored_ms if (1..=now_ms).contains(&stored_ms) => Idle::For(now_ms - stored_ms),
+        _ => Idle::Unknown,
+    };
+    Some((messages, None, idle))
 }

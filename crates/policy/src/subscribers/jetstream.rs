@@ -4,6 +4,10 @@
 //! The server does not report the bytes between two sequences. Sizes are estimates: the number of messages, as far as
 //! it is known, times the stream's average message size.
 
+pub(super) mod backlog;
+
+use std::collections::BTreeSet;
+
 use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
     Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale, StreamOwner,
@@ -12,10 +16,10 @@ use trimtab_events::{
 
 use super::grace::{grace_period_s, grace_verdict};
 use super::readers::{self, Readers};
-use super::{Evaluation, limits, stale};
+use super::{Evaluation, find_stale, limits, stale};
 use crate::config::{Action, Rule, Trust};
 use crate::context::Context;
-use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, reason};
+use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, keep, nothing, reason, skip, unknown};
 use crate::wording::{OTHERS_IN_GRACE, count, keep_label};
 
 /// The maximum number of actions on one stream's consumers in a scan. Each decision lists all that it depends on.
@@ -26,23 +30,15 @@ pub(super) fn evaluate(
     stream: &JetStreamStream,
     settings: &stale::Settings<'_>,
     context: &Context<'_>,
-) -> Vec<Evaluation> {
-    if let Some(ruled) = stream_verdict(log, stream) {
-        return log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
-    }
-    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
-    let mut found = Vec::new();
+) -> Result<Vec<Evaluation>, Ruled> {
+    check_stream(log, stream)?;
     let readers = Readers::of(log, stream);
-    for (index, verdict) in results.iter_mut().enumerate() {
-        match evaluate_consumer(log, index, stream, &readers, settings, context) {
-            Ok(candidate) => found.push(candidate),
-            Err(ruled) => *verdict = Some(ruled.into()),
-        }
-    }
+    let evaluate_one = |index| evaluate_consumer(log, index, stream, &readers, settings, context);
+    let (mut found, mut results) = find_stale(log, evaluate_one);
     found.sort_by_key(|candidate| (candidate.consumer.floor, candidate.index));
     let inputs = StreamInputs { log, stream, found: &found, others: others(log, stream, &found), context };
     inputs.assign_verdicts(&mut results);
-    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
+    Ok(results)
 }
 
 /// Whether a consumer holds messages and is able to receive them. A paused consumer cannot show activity.
@@ -56,9 +52,8 @@ pub(super) fn holds(stream: &JetStreamStream, index: usize) -> bool {
     }
 }
 
-/// The verdict that applies to all consumers of a stream, if there is one.
-fn stream_verdict(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option<Ruled> {
-    let skip = |rule: &'static str, message: &str| Some((Verdict::Skip, reason(rule, message)));
+/// Fails with the verdict that applies to all consumers of a stream, if there is one.
+fn check_stream(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result<(), Ruled> {
     if stream.consumers.len() != log.subscribers.len() {
         return skip(UNKNOWN, "some of the stream's consumers were not read");
     }
@@ -70,7 +65,7 @@ fn stream_verdict(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option
         StreamOwner::Trimtab => return skip("protected", "the stream belongs to trimtab"),
     }
     if let Some(label) = &stream.keep {
-        return Some((Verdict::Keep, reason("protected", keep_label("stream", label))));
+        return keep("protected", keep_label("stream", label));
     }
     match stream.retention {
         StreamRetention::Interest | StreamRetention::Limits => {}
@@ -86,7 +81,7 @@ fn stream_verdict(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option
     if i64::try_from(stream.last).is_err() {
         return skip(UNKNOWN, "the stream's sequence numbers exceed the supported range");
     }
-    stream.sealed.then(|| (Verdict::Nothing, reason("sealed", "no message can be removed from the stream")))
+    if stream.sealed { nothing("sealed", "no message can be removed from the stream") } else { Ok(()) }
 }
 
 /// How a stale consumer's messages are released.
@@ -128,23 +123,18 @@ fn evaluate_consumer<'a>(
     let subscriber = &log.subscribers[index];
     let consumer = match &stream.consumers[index] {
         Evidence::Present(consumer) => consumer,
-        Evidence::Absent => {
-            return Err((Verdict::Skip, reason(UNKNOWN, "the server returned no state for the consumer")));
-        }
-        Evidence::Unknown(why) => {
-            return Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the consumer's state: {why}"))));
-        }
+        Evidence::Absent => return Err(unknown("the server returned no state for the consumer")),
+        Evidence::Unknown(why) => return Err(unknown(format!("cannot read the consumer's state: {why}"))),
     };
     if let Some(reader) = ImpliedReader::parse(&subscriber.name) {
         return Err(readers::explain(reader, consumer));
     }
     let rule = stale::require_unprotected(log, index, settings, context)?;
-    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
     if let Some(label) = &consumer.keep {
         return keep("protected", keep_label("consumer", label));
     }
     if consumer.paused_until_ms.is_some() {
-        return keep("paused", "the consumer is not evaluated until it is resumed".into());
+        return keep("paused", "the consumer is not evaluated until it is resumed");
     }
     if let Some(threshold_ms) = consumer.inactive_threshold_ms {
         let message =
@@ -152,14 +142,11 @@ fn evaluate_consumer<'a>(
         return keep("inactive-threshold", message);
     }
     if stream.retention == StreamRetention::Limits {
-        return Err((
-            Verdict::Nothing,
-            reason(
-                "limits",
-                "the stream's retention ignores consumers, so this one holds no data; it can only delay the purge \
+        return nothing(
+            "limits",
+            "the stream's retention ignores consumers, so this one holds no data; it can only delay the purge \
                  of a ttl rule",
-            ),
-        ));
+        );
     }
     let dead_letters = readers.dead_letters(&subscriber.name, stream);
     if !consumer.holds() {
@@ -168,9 +155,9 @@ fn evaluate_consumer<'a>(
     }
     if rule.is_some_and(|rule| rule.trust == Trust::Field) && consumer.last_active_ms.is_none() {
         let message = "the consumer's last use is unknown, because the server does not keep it across a restart";
-        return keep("activity", message.into());
+        return keep("activity", message);
     }
-    let found = stale::require_stale(subscriber, None, rule, context)?;
+    let stale::Staleness { stale, why, .. } = stale::require_stale(subscriber, None, rule, context)?;
     let bound = match rule.filter(|rule| rule.retains()) {
         Some(rule) => limits::jetstream(stream, consumer.floor, rule)?,
         None => u64::MAX,
@@ -180,22 +167,11 @@ fn evaluate_consumer<'a>(
         _ if consumer.deliver.movable() && stream.can_reset => Method::Reset,
         _ => Method::Purge,
     };
-    let stale = Stale { subscription: subscriber.name.clone(), progress: found.progress, history: found.history };
     let report_only = readers
         .report_only(method == Method::Purge)
         .or(dead_letters.map(|(_, why)| why.says))
-        .or_else(|| report_only(found.rule, method, stream));
-    Ok(StaleConsumer {
-        index,
-        name: &subscriber.name,
-        consumer,
-        rule: found.rule,
-        method,
-        bound,
-        report_only,
-        stale,
-        why: found.why,
-    })
+        .or_else(|| report_only(rule, method, stream));
+    Ok(StaleConsumer { index, name: &subscriber.name, consumer, rule, method, bound, report_only, stale, why })
 }
 
 /// Why a stale consumer may only be reported, if that is the case.
@@ -262,11 +238,7 @@ fn others<'a>(
     stream: &'a JetStreamStream,
     found: &[StaleConsumer<'_>],
 ) -> Vec<OtherReader<'a>> {
-    let stale_indexes: Vec<usize> = {
-        let mut indexes: Vec<usize> = found.iter().map(|candidate| candidate.index).collect();
-        indexes.sort_unstable();
-        indexes
-    };
+    let stale_indexes: BTreeSet<usize> = found.iter().map(|candidate| candidate.index).collect();
     let unknown_reader = |name, why| OtherReader {
         name,
         filters: &[],
@@ -280,12 +252,10 @@ fn others<'a>(
     };
     let listed = log.subscribers.iter().zip(&stream.consumers).enumerate();
     let listed =
-        listed.filter(|(index, _)| stale_indexes.binary_search(index).is_err()).map(|(_, (subscriber, consumer))| {
-            match consumer {
-                Evidence::Present(consumer) => OtherReader::of(&subscriber.name, consumer, false),
-                Evidence::Absent => unknown_reader(&subscriber.name, "the server returned no state for it"),
-                Evidence::Unknown(why) => unknown_reader(&subscriber.name, why.as_str()),
-            }
+        listed.filter(|(index, _)| !stale_indexes.contains(index)).map(|(_, (subscriber, consumer))| match consumer {
+            Evidence::Present(consumer) => OtherReader::of(&subscriber.name, consumer, false),
+            Evidence::Absent => unknown_reader(&subscriber.name, "the server returned no state for it"),
+            Evidence::Unknown(why) => unknown_reader(&subscriber.name, why.as_str()),
         });
     let rest = stream.rest.iter().map(|rest| {
         if rest.unknown {
@@ -336,7 +306,7 @@ struct Estimate {
 type PerConsumer<'a, T> = Vec<(&'a StaleConsumer<'a>, T)>;
 
 impl<'a> StreamInputs<'a> {
-    fn assign_verdicts(&self, results: &mut [Option<Evaluation>]) {
+    fn assign_verdicts(&self, results: &mut [Evaluation]) {
         let (reported, movable): (Vec<&'a StaleConsumer<'a>>, Vec<&'a StaleConsumer<'a>>) =
             self.found.iter().partition(|candidate| candidate.report_only.is_some());
         let (chosen, later) = movable.split_at(movable.len().min(MAX_ACTIONS));
@@ -344,17 +314,17 @@ impl<'a> StreamInputs<'a> {
             let message = format!(
                 "one scan handles the {MAX_ACTIONS} consumers that are furthest behind; a later scan handles this one"
             );
-            results[candidate.index] = Some(candidate.evaluation((Verdict::Keep, reason("later", message))));
+            results[candidate.index] = candidate.evaluation((Verdict::Keep, reason("later", message)));
         }
         for (rank, candidate) in reported.iter().enumerate() {
-            results[candidate.index] = Some(self.build_report(candidate, &reported, chosen, rank < MAX_ACTIONS));
+            results[candidate.index] = self.build_report(candidate, &reported, chosen, rank < MAX_ACTIONS);
         }
         let (effective, pinned) = self.partition_by_effect(chosen.to_vec());
         for (candidate, why) in pinned {
-            results[candidate.index] = Some(match why {
+            results[candidate.index] = match why {
                 Ok(holder) => candidate.pinned(holder),
                 Err(ruled) => candidate.evaluation(ruled),
-            });
+            };
         }
         let all = self.stream.estimate_bytes(effective.iter().map(|(_, estimate)| estimate.share).sum());
         let announced: Vec<&StaleConsumer<'a>> = effective.iter().map(|(candidate, _)| *candidate).collect();
@@ -363,22 +333,22 @@ impl<'a> StreamInputs<'a> {
             let subscriber = &self.log.subscribers[candidate.index];
             let consume = || self.consume(candidate, estimate.to, &announced);
             results[candidate.index] = if let Some(rule) = candidate.rule.filter(|rule| all < rule.min_reclaim_bytes) {
-                Some(candidate.evaluation(below_min_reclaim(rule, format!("about {}", count(all, "byte")))))
+                candidate.evaluation(below_min_reclaim(rule, format!("about {}", count(all, "byte"))))
             } else if let Some(mut deferred) = grace_verdict(subscriber, candidate.rule, self.context.now_ms, consume) {
                 deferred.reasons.push(candidate.why.clone());
-                Some(deferred)
+                deferred
             } else {
                 ready.push(*candidate);
-                None
+                continue;
             };
         }
         let (effective, waiting) = self.partition_by_effect(ready);
         for (candidate, _) in waiting {
-            results[candidate.index] = Some(candidate.evaluation((Verdict::Keep, reason("grace", OTHERS_IN_GRACE))));
+            results[candidate.index] = candidate.evaluation((Verdict::Keep, reason("grace", OTHERS_IN_GRACE)));
         }
         let moved: Vec<&StaleConsumer<'a>> = effective.iter().map(|(candidate, _)| *candidate).collect();
         for (candidate, estimate) in &effective {
-            results[candidate.index] = Some(self.build_action(candidate, estimate, &moved));
+            results[candidate.index] = self.build_action(candidate, estimate, &moved);
         }
     }
 
@@ -509,7 +479,7 @@ impl<'a> StreamInputs<'a> {
                          {why}",
                     other.name
                 );
-                return Err((Verdict::Skip, reason(UNKNOWN, message)));
+                return Err(unknown(message));
             }
             // The server does not keep messages for this reader, so the action must stop at its position.
             let exposed = candidate.method == Method::Purge || other.copy;

@@ -5,7 +5,7 @@ use trimtab_events::{HedwigTopic, JetStreamStream, LedgerCandidate, LedgerInfo, 
 use crate::config::{Action, Rule};
 use crate::pinned::broker_ttl;
 use crate::rules::cursors::old_enough;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, reason, unknown};
 use crate::rules::retention::AfterLoad;
 
 pub(super) fn retained(rule: &Rule, detail: &str) -> Ruled {
@@ -59,7 +59,7 @@ pub(super) fn jetstream(stream: &JetStreamStream, floor: u64, rule: &Rule) -> Re
     if let Some(seconds) = rule.retention_s.filter(|seconds| *seconds > 0) {
         let Some(aged) = stream.aged.filter(|aged| aged.age_s >= seconds) else {
             let message = format!("rule {} sets a retention, and the age of the messages is unknown", rule.name);
-            return Err((Verdict::Skip, reason(UNKNOWN, message)));
+            return Err(unknown(message));
         };
         bound = bound.min(aged.first_younger.saturating_sub(1));
     }

@@ -2,6 +2,7 @@
 //!
 //! A log is decided as a whole, because what moving one subscriber frees depends on the positions of the others.
 
+mod backlog;
 mod check;
 mod grace;
 mod hedwig;
@@ -9,6 +10,7 @@ mod jetstream;
 mod limits;
 mod pulsar;
 mod readers;
+mod report;
 mod stale;
 mod summary;
 mod ttl;
@@ -16,14 +18,16 @@ mod verdicts;
 
 use trimtab_events::{
     Consume, Decision, Holder, ImpliedReader, Log, Position, Reason, Seen, Subscriber, SubscriberCandidate, Verdict,
-    decision_id, subscriber_subject,
+    subscriber_subject,
 };
 
+pub use backlog::{Backlog, Idle, Terms};
 pub use check::check_subscriber;
+pub use report::{DISCARDS, describe_discards, list_backlogs, terms_of};
 
 use crate::context::Context;
 use crate::policy::Policy;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, unknown};
 
 /// Decides every subscriber of a log, in order, and then the log itself if a rule sets a `ttl` for it. Deterministic.
 pub fn decide_subscribers(log: &SubscriberCandidate, policy: &Policy, context: &Context<'_>) -> Vec<Decision> {
@@ -44,30 +48,11 @@ pub fn decide_subscribers_up_to(
         Log::Hedwig(topic) => hedwig::evaluate(log, topic, &settings, context),
         Log::JetStream(stream) => jetstream::evaluate(log, stream, &settings, context),
     };
+    // An error is a verdict for the whole log.
+    let results = results.unwrap_or_else(|ruled| log.subscribers.iter().map(|_| ruled.clone().into()).collect());
     let decided = |subject: String, seen: Seen, result: Evaluation| {
         let Evaluation { verdict, reasons, consume, ledgers, bytes, holder } = result;
-        Decision {
-            id: decision_id(context.target, &subject, &seen, policy.hash(), verdict),
-            scan: context.scan,
-            target: context.target.to_owned(),
-            subject,
-            verdict,
-            seen,
-            policy: policy.hash().to_owned(),
-            ledgers,
-            bytes,
-            dropped_by_load: Vec::new(),
-            offloaded_copies: Vec::new(),
-            expire: Vec::new(),
-            consume,
-            orphan: None,
-            holder,
-            revisit_ms: None,
-            reasons,
-            decided_ms: context.now_ms,
-            not_before_ms: context.now_ms,
-            expires_ms: context.now_ms.saturating_add(policy.valid_ms()),
-        }
+        Decision { ledgers, bytes, consume, holder, reasons, ..policy.new_decision(context, subject, seen, verdict) }
     };
     let own = log.subscribers.iter().zip(results).map(|(subscriber, result)| {
         decided(subscriber_subject(&log.subject, &subscriber.name), subscriber.seen, result)
@@ -140,11 +125,18 @@ struct Evaluation {
     holder: Option<Holder>,
 }
 
-impl Evaluation {
-    /// The fallback for a subscriber that no rule reached.
-    fn not_evaluated() -> Evaluation {
-        Evaluation::from((Verdict::Skip, reason(UNKNOWN, "the subscriber was not evaluated")))
-    }
+/// The stale subscribers, and a result for every subscriber. The caller replaces those of the stale ones.
+fn find_stale<T>(log: &SubscriberCandidate, evaluate: impl Fn(usize) -> Result<T, Ruled>) -> (Vec<T>, Vec<Evaluation>) {
+    let mut stale = Vec::new();
+    let result = |index| match evaluate(index) {
+        Ok(found) => {
+            stale.push(found);
+            unknown("the subscriber was not evaluated").into()
+        }
+        Err(ruled) => ruled.into(),
+    };
+    let results = (0..log.subscribers.len()).map(result).collect();
+    (stale, results)
 }
 
 impl From<Ruled> for Evaluation {

@@ -4,21 +4,29 @@
 
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position, Stale, Subscriber,
-    SubscriberCandidate, Verdict,
+    Cursor, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position, Subscriber, SubscriberCandidate,
+    Verdict,
 };
 
-use super::grace::grace_period_s;
+use super::backlog::Terms;
 use super::verdicts::{Prediction, StaleSubscriber, assign_verdicts};
 use super::{Evaluation, limits, stale};
 use crate::config::{Action, Rule};
 use crate::context::Context;
 use crate::pinned::check_safe_to_load;
 use crate::policy::Policy;
-use crate::rules::exclude::{self, Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{self, Ruled, nothing, reason, report, skip, unknown};
 use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::CONSUMERS_UNKNOWN;
+
+pub(super) const TERMS: Terms = Terms {
+    unit: "entries",
+    unit_note: " (each a message or a batch, including delayed ones that are not due yet)",
+    subscriber: "subscription",
+    reaches_last_ledger: true,
+    undo: ("no", "this cannot be undone, because the same action has the ledgers deleted"),
+};
 
 pub(super) fn evaluate(
     log: &SubscriberCandidate,
@@ -27,72 +35,42 @@ pub(super) fn evaluate(
     settings: &stale::Settings<'_>,
     policy: &Policy,
     context: &Context<'_>,
-) -> Vec<Evaluation> {
-    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
-    let (policies, list) = match exclude::readable(topic) {
-        Ok(found) => found,
-        Err(ruled) => return all(ruled),
-    };
+) -> Result<Vec<Evaluation>, Ruled> {
+    let (policies, list) = exclude::readable(topic)?;
     if let Some(reason) = policy.protected(context.target, topic, context.now_ms) {
-        return all((Verdict::Keep, reason));
+        return Err((Verdict::Keep, reason));
     }
-    let cursors = match &topic.cursors {
-        Evidence::Present(cursors) => cursors.as_slice(),
-        Evidence::Absent => &[],
-        Evidence::Unknown(why) => {
-            return all((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's cursors: {why}"))));
+    let cursors = exclude::cursors_of(topic)?;
+    let evaluate_one = |index: usize| {
+        let subscriber = &log.subscribers[index];
+        let rule = stale::require_unprotected(log, index, settings, context)?;
+        let cursor = cursors.iter().find(|cursor| cursor.name == subscriber.name);
+        let position = position_of(cursor)?;
+        let (mut to, mut messages) = backlog_of(list, position)?;
+        exclude::unread(&topic.partition)?;
+        let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
+        let stale = stale::require_stale(subscriber, level, rule, context)?;
+        cursor.and_then(gaps::unknown_delayed_messages).map_or(Ok(()), Err)?;
+        check_abandoned(log, subscriber, policies, rule)?;
+        if let Some(rule) = rule.filter(|rule| rule.retains()) {
+            let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
+            (to, messages) = backlog_of(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
         }
+        if let Some(bound) = bound.filter(|bound| *bound < to) {
+            let first_kept = list.iter().take_while(|info| info.id <= bound.ledger).count().min(list.len() - 1);
+            (to, messages) = backlog_of(&list[..=first_kept], position)?;
+        }
+        Ok(StaleSubscriber::new(log, index, stale, [position, to], messages))
     };
-    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
-    let mut found = Vec::new();
-    for (index, subscriber) in log.subscribers.iter().enumerate() {
-        let one = stale::require_unprotected(log, index, settings, context).and_then(|rule| {
-            let cursor = cursors.iter().find(|cursor| cursor.name == subscriber.name);
-            let position = position_of(cursor)?;
-            let (mut to, mut messages) = backlog_of(list, position)?;
-            exclude::unread(&topic.partition)?;
-            let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
-            let stale = stale::require_stale(subscriber, level, rule, context)?;
-            cursor.and_then(gaps::unknown_delayed_messages).map_or(Ok(()), Err)?;
-            check_abandoned(log, subscriber, policies, rule)?;
-            if let Some(rule) = rule.filter(|rule| rule.retains()) {
-                let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
-                (to, messages) = backlog_of(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
-            }
-            if let Some(bound) = bound.filter(|bound| *bound < to) {
-                let first_kept = list.iter().take_while(|info| info.id <= bound.ledger).count().min(list.len() - 1);
-                (to, messages) = backlog_of(&list[..=first_kept], position)?;
-            }
-            let consume = Consume {
-                log: log.subject.clone(),
-                subscription: subscriber.name.clone(),
-                from: position,
-                to,
-                messages,
-                grace_s: grace_period_s(rule),
-                stale: vec![Stale {
-                    subscription: subscriber.name.clone(),
-                    progress: stale.progress,
-                    history: stale.history,
-                }],
-            };
-            Ok(StaleSubscriber { index, rule: stale.rule, consume, why: stale.why })
-        });
-        match one {
-            Ok(candidate) => found.push(candidate),
-            Err(ruled) => results[index] = Some(ruled.into()),
-        }
-    }
     let predict = |moved: &[&StaleSubscriber<'_>]| {
         let predicted = predict_freed(topic, list, policies, cursors, moved, context.now_ms);
         let names: Vec<&str> = moved.iter().map(|one| one.consume.subscription.as_str()).collect();
         match predicted.refusal.is_none().then(|| check_safe_to_load(topic, &names, policy, context)) {
-            Some(Err(ruled)) => nothing(ruled, None),
+            Some(Err(ruled)) => Prediction::refused(ruled, None),
             _ => predicted,
         }
     };
-    assign_verdicts(log, &mut results, found, context, &predict);
-    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
+    Ok(assign_verdicts(log, context, &evaluate_one, &predict))
 }
 
 /// Refuses a subscription whose idleness does not prove that it is abandoned.
@@ -106,14 +84,14 @@ fn check_abandoned(
         let message = "the subscription is idle, but cannot advance before its delayed messages are due; if it is \
                     abandoned, run `pulsar-admin topics unsubscribe`, but only while clients use the topic: loading an \
                     idle one lets the broker delete other data";
-        return Err((Verdict::Report, reason("delayed-messages", message)));
+        return report("delayed-messages", message);
     }
     let ignores_expiration = rule.is_some_and(|rule| rule.overrides && rule.stale_after_s.is_some());
     if let Some(why) = policies.topic_level_unknown.as_ref().filter(|_| !ignores_expiration) {
         return Err(exclude::policies_unknown("subscription expiration", why));
     }
     match subscriber.connected.gap() {
-        Some(gap @ Gap::BrokerNotAsked) => Err((Verdict::Skip, reason(CONSUMERS_UNKNOWN, gap.to_string()))),
+        Some(gap @ Gap::BrokerNotAsked) => skip(CONSUMERS_UNKNOWN, gap.to_string()),
         _ => Ok(()),
     }
 }
@@ -128,12 +106,11 @@ pub(super) fn holds(topic: &LedgerCandidate, subscription: &str) -> bool {
 }
 
 fn position_of(cursor: Option<&Cursor>) -> Result<Position, Ruled> {
-    let unknown =
-        |why: &str| Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the subscription's position: {why}"))));
+    let unreadable = |why: &str| Err(unknown(format!("cannot read the subscription's position: {why}")));
     match cursor.map(|cursor| &cursor.mark_delete) {
         Some(Evidence::Present(position)) => Ok(*position),
-        Some(Evidence::Unknown(why)) => unknown(why),
-        Some(Evidence::Absent) | None => unknown("the subscription has no cursor"),
+        Some(Evidence::Unknown(why)) => unreadable(why),
+        Some(Evidence::Absent) | None => unreadable("the subscription has no cursor"),
     }
 }
 
@@ -142,17 +119,13 @@ fn backlog_of(list: &[LedgerInfo], position: Position) -> Result<(Position, i64)
     let closed = list.split_last().map_or(&[][..], |(_, before)| before);
     if let Some(id) = closed.iter().find(|info| info.entries.is_none_or(|entries| entries < 0)).map(|info| info.id) {
         let message = format!("the ledger list has no entry count for ledger {id}");
-        return Err((Verdict::Skip, reason(UNKNOWN, message)));
+        return Err(unknown(message));
     }
     let filled = || closed.iter().filter_map(|info| Some((info.id, info.entries.filter(|entries| *entries > 0)?)));
-    let nothing = |message: &str| Err((Verdict::Nothing, reason("caught-up", message)));
-    let Some((ledger, entries)) = filled().next_back() else {
-        return nothing("the subscription has no backlog before the last ledger");
+    let end = filled().next_back().map(|(ledger, entries)| Position { ledger, entry: entries - 1 });
+    let Some(to) = end.filter(|end| position < *end) else {
+        return nothing("caught-up", "the subscription has no backlog before the last ledger");
     };
-    let to = Position { ledger, entry: entries - 1 };
-    if position >= to {
-        return nothing("the subscription has no backlog before the last ledger");
-    }
     let messages = filled().fold(0_i64, |sum, (id, entries)| match id.cmp(&position.ledger) {
         std::cmp::Ordering::Less => sum,
         std::cmp::Ordering::Equal => sum.saturating_add((entries - 1 - position.entry).max(0)),
@@ -184,7 +157,7 @@ fn predict_freed(
             (_, None) => {
                 let why = cursor.mark_delete.unknown().unwrap_or("the cursor's node has no position");
                 let message = format!("cannot read the position of cursor {:?}: {why}", cursor.name);
-                return nothing((Verdict::Skip, reason(UNKNOWN, message)), None);
+                return Prediction::refused(unknown(message), None);
             }
         };
         if slowest.is_none_or(|(_, kept)| first_kept < kept) {
@@ -205,22 +178,12 @@ fn predict_freed(
                 cursor.name
             );
             let holder = crate::rules::cursors::holder(cursor, position, &after, &due);
-            nothing((Verdict::Blocked, reason("pinned-by-other", message)), Some(holder))
+            Prediction::refused((Verdict::Blocked, reason("pinned-by-other", message)), Some(holder))
         }
-        _ => nothing(
-            (
-                Verdict::Keep,
-                reason(
-                    "retention",
-                    "the backlog is within the topic's time and size limits, so moving the subscription would free \
-                 nothing",
-                ),
-            ),
-            None,
-        ),
+        _ => {
+            let message =
+                "the backlog is within the topic's time and size limits, so moving the subscription would free nothing";
+            Prediction::refused((Verdict::Keep, reason("retention", message)), None)
+        }
     }
-}
-
-fn nothing(refusal: Ruled, holder: Option<Holder>) -> Prediction {
-    Prediction { ledgers: Vec::new(), bytes: 0, refusal: Some(refusal), holder }
 }

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use trimtab_events::{
-    Evidence, History, Level, Log, Partition, Reason, Subscriber, SubscriberCandidate, SubscriberClass, Verdict,
+    Evidence, History, Level, Log, Partition, Reason, Stale, Subscriber, SubscriberCandidate, SubscriberClass, Verdict,
 };
 
 use crate::config::{Rule, SIGHTINGS, Trust};
 use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::{Holds, PROTECTED, kept_by};
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, keep, reason, skip, unknown};
 use crate::stored_protections::is_active;
 use crate::wording::count;
 
@@ -20,8 +20,7 @@ pub(super) const STALE: &str = "stale";
 /// The evidence that a subscriber is stale.
 pub(super) struct Staleness<'a> {
     pub(super) rule: Option<&'a Rule>,
-    pub(super) progress: String,
-    pub(super) history: History,
+    pub(super) stale: Stale,
     pub(super) why: Reason,
 }
 
@@ -53,12 +52,10 @@ pub(super) fn require_unprotected<'a>(
     let subscriber = &log.subscribers[index];
     match subscriber.class {
         SubscriberClass::User => {}
-        SubscriberClass::System => {
-            return Err((Verdict::Skip, reason("protected", "the subscriber belongs to the system itself")));
-        }
+        SubscriberClass::System => return skip("protected", "the subscriber belongs to the system itself"),
         SubscriberClass::Replicated => {
             let message = "the subscription is replicated, so other clusters share its position";
-            return Err((Verdict::Skip, reason("protected", message)));
+            return skip("protected", message);
         }
     }
     let annotated = || {
@@ -108,22 +105,17 @@ pub(super) fn require_stale<'a>(
     rule: Option<&'a Rule>,
     context: &Context<'_>,
 ) -> Result<Staleness<'a>, Ruled> {
-    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
     let Some((limit_s, source)) = idle_limit(subscriber, level, rule) else {
-        return keep("activity", "no stale_after rule or expiration setting applies".into());
+        return keep("activity", "no stale_after rule or expiration setting applies");
     };
     let progress = match &subscriber.progress {
         Evidence::Present(progress) => progress.clone(),
-        Evidence::Absent => {
-            return Err((Verdict::Skip, reason(UNKNOWN, "the metadata has no acknowledgement state")));
-        }
-        Evidence::Unknown(why) => {
-            return Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the acknowledgement state: {why}"))));
-        }
+        Evidence::Absent => return Err(unknown("the metadata has no acknowledgement state")),
+        Evidence::Unknown(why) => return Err(unknown(format!("cannot read the acknowledgement state: {why}"))),
     };
     match subscriber.connected {
         Evidence::Present(0) | Evidence::Unknown(_) => {}
-        Evidence::Present(1) => return keep("online", "1 consumer is connected".into()),
+        Evidence::Present(1) => return keep("online", "1 consumer is connected"),
         Evidence::Present(consumers) => return keep("online", format!("{consumers} consumers are connected")),
         Evidence::Absent => {}
     }
@@ -133,7 +125,7 @@ pub(super) fn require_stale<'a>(
         Trust::History => {
             let required = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
             let Some(history) = subscriber.history.filter(|history| history.sightings >= required.min(2)) else {
-                return keep("activity", "first observation; more scans are needed to measure the idle time".into());
+                return keep("activity", "first observation; more scans are needed to measure the idle time");
             };
             if history.sightings < required {
                 let message = format!("unchanged in {} of {} required", history.sightings, count(required, "scan"));
@@ -151,7 +143,7 @@ pub(super) fn require_stale<'a>(
     };
     // An unset or future time means that a clock was wrong, so the idle time is unknown.
     if history.since_ms <= 0 || history.since_ms > now {
-        return keep("activity", "the last activity has an invalid or future timestamp; check the clocks".into());
+        return keep("activity", "the last activity has an invalid or future timestamp; check the clocks");
     }
     let idle_s = now.saturating_sub(history.since_ms) / 1000;
     if idle_s <= limit_s && !mutant!(IgnoreIdleTime) {
@@ -166,5 +158,5 @@ pub(super) fn require_stale<'a>(
     ]
     .map(|(name, value)| (name.into(), value.into()))
     .into();
-    Ok(Staleness { rule, progress, history, why })
+    Ok(Staleness { rule, stale: Stale { subscription: subscriber.name.clone(), progress, history }, why })
 }

@@ -12,7 +12,7 @@ use crate::config::{Action, Rule};
 use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
-use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, reason};
+use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, keep, nothing, reason, report, skip};
 use crate::wording::{count, keep_label};
 
 /// The version of a stream, which changes with its first sequence.
@@ -50,7 +50,6 @@ fn missing_settings(rule: &Rule) -> Ruled {
 
 /// The reader that has acknowledged the least, and its position. `None` if no reader needs a message.
 fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result<Option<(u64, String)>, Ruled> {
-    let unknown = |message: String| Err((Verdict::Skip, reason(UNKNOWN, message)));
     let mut needing = Vec::new();
     for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
         match state {
@@ -58,12 +57,12 @@ fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result
                 needing.extend(state.needs().then_some((state.floor, subscriber.name.as_str())))
             }
             Evidence::Absent | Evidence::Unknown(_) => {
-                return unknown(format!("cannot read the position of consumer {:?}", subscriber.name));
+                return skip(UNKNOWN, format!("cannot read the position of consumer {:?}", subscriber.name));
             }
         }
     }
     if stream.rest.iter().any(|rest| rest.unknown) || stream.consumers.len() != log.subscribers.len() {
-        return unknown("the positions of some consumers are unknown".to_owned());
+        return skip(UNKNOWN, "the positions of some consumers are unknown");
     }
     let listed = needing.into_iter().min().map(|(floor, name)| (floor, readers::describe(name)));
     let unlisted = stream.rest.iter().filter_map(|rest| rest.floor).min().map(|floor| (floor, "a consumer".to_owned()));
@@ -77,8 +76,6 @@ fn purge(
     rule: &Rule,
     context: &Context<'_>,
 ) -> Result<Evaluation, Ruled> {
-    let skip = |rule: &'static str, message: &str| Err((Verdict::Skip, reason(rule, message)));
-    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
     if stream.owner != StreamOwner::User {
         return skip("protected", "the stream is internal to the NATS server, a client library or trimtab");
     }
@@ -107,13 +104,13 @@ fn purge(
         return skip("not-purged", why);
     }
     if stream.messages == 0 {
-        return Err((Verdict::Nothing, reason("ttl", "the stream is empty")));
+        return nothing("ttl", "the stream is empty");
     }
     let ttl_s = policy.ages_out(context.target, &log.subject).ok_or_else(|| missing_settings(rule))?;
     let report_only = Readers::of(log, stream).report_only(true);
     let aged = match (stream.aged, &report_only) {
         (Some(aged), _) if aged.age_s >= ttl_s => aged,
-        (_, Some(why)) => return Err((Verdict::Report, reason("ttl", why))),
+        (_, Some(why)) => return report("ttl", why),
         (Some(_), None) => return skip(UNKNOWN, "the scan read the age boundary for a shorter ttl; scan again"),
         (None, None) => return skip(UNKNOWN, "the scan did not read which messages are older than the ttl"),
     };
@@ -121,15 +118,12 @@ fn purge(
     let old = aged.first_younger.saturating_sub(1).min(stream.last).min(stream.until.unwrap_or(u64::MAX));
     let slowest = slowest_reader(log, stream)?.filter(|(floor, _)| *floor < old);
     if old <= begin {
-        return Err((
-            Verdict::Nothing,
-            reason("ttl", format!("the stream has no message older than {} s", aged.age_s)),
-        ));
+        return nothing("ttl", format!("the stream has no message older than {} s", aged.age_s));
     }
     let expired = format!("messages up to sequence {old} are older than {} s", aged.age_s);
     if let Some(why) = report_only {
         let bytes = stream.estimate_bytes((old - begin).min(stream.messages));
-        return Err((Verdict::Report, reason("ttl", format!("{expired} (about {bytes} bytes), but {why}"))));
+        return report("ttl", format!("{expired} (about {bytes} bytes), but {why}"));
     }
     if let Some((_, name)) = slowest.as_ref().filter(|(floor, _)| *floor <= begin) {
         return keep("ttl", format!("{expired}, but {name} still needs them"));
@@ -152,7 +146,7 @@ fn purge(
         aged.age_s
     );
     if rule.action == Action::Report {
-        return Err((Verdict::Report, reason("ttl", message)));
+        return report("ttl", message);
     }
     if bytes < rule.min_reclaim_bytes {
         return Err(below_min_reclaim(rule, format!("about {}", count(bytes, "byte"))));

@@ -1,9 +1,10 @@
 //! Assigns verdicts to the stale subscribers of a Pulsar or Hedwig topic, which free data only together.
 
-use trimtab_events::{Consume, Holder, Log, Reason, Stale, SubscriberCandidate, Verdict, show_ledgers};
+use trimtab_events::{Consume, Holder, Log, Position, Reason, Stale, SubscriberCandidate, Verdict, show_ledgers};
 
-use super::Evaluation;
-use super::grace::{Grace, grace_state, grace_verdict};
+use super::grace::{Grace, grace_period_s, grace_state, grace_verdict};
+use super::stale::Staleness;
+use super::{Evaluation, find_stale};
 use crate::config::{Action, Rule};
 use crate::context::Context;
 use crate::rules::exclude::{Ruled, below_min_reclaim, reason};
@@ -18,6 +19,21 @@ pub(super) struct StaleSubscriber<'a> {
     pub(super) why: Reason,
 }
 
+impl<'a> StaleSubscriber<'a> {
+    /// A subscriber whose move between two positions discards `messages`.
+    pub(super) fn new(
+        log: &SubscriberCandidate,
+        index: usize,
+        Staleness { rule, stale, why }: Staleness<'a>,
+        [from, to]: [Position; 2],
+        messages: i64,
+    ) -> Self {
+        let (log, subscription, grace_s) = (log.subject.clone(), stale.subscription.clone(), grace_period_s(rule));
+        let consume = Consume { log, subscription, from, to, messages, grace_s, stale: vec![stale] };
+        StaleSubscriber { index, rule, consume, why }
+    }
+}
+
 /// What moving a set of subscribers would free.
 pub(super) struct Prediction {
     pub(super) ledgers: Vec<i64>,
@@ -27,14 +43,21 @@ pub(super) struct Prediction {
     pub(super) holder: Option<Holder>,
 }
 
-/// Assigns verdicts to the stale subscribers of a log. `predict` returns what moving a set of them frees.
+impl Prediction {
+    pub(super) fn refused(refusal: Ruled, holder: Option<Holder>) -> Prediction {
+        Prediction { ledgers: Vec::new(), bytes: 0, refusal: Some(refusal), holder }
+    }
+}
+
+/// Assigns verdicts to the subscribers of a log. `evaluate` judges one without regard to the others, and `predict`
+/// returns what moving a set of stale ones frees.
 pub(super) fn assign_verdicts<'a>(
     log: &SubscriberCandidate,
-    results: &mut [Option<Evaluation>],
-    stale: Vec<StaleSubscriber<'a>>,
     context: &Context<'_>,
+    evaluate: &dyn Fn(usize) -> Result<StaleSubscriber<'a>, Ruled>,
     predict: &dyn Fn(&[&StaleSubscriber<'a>]) -> Prediction,
-) {
+) -> Vec<Evaluation> {
+    let (stale, mut results) = find_stale(log, evaluate);
     // Report-only subscribers are not moved, so no action may depend on them.
     let (reported, movable): (Vec<_>, Vec<_>) =
         stale.into_iter().partition(|c| c.rule.is_some_and(|rule| rule.action == Action::Report));
@@ -50,7 +73,7 @@ pub(super) fn assign_verdicts<'a>(
         let message = format!("{name:?} sets action = \"report\"; moving the subscriber would free {freed}");
         let mut one = Evaluation::from((Verdict::Report, reason("rule", message)));
         one.reasons.push(candidate.why.clone());
-        results[candidate.index] = Some(one);
+        results[candidate.index] = one;
     }
     let all: Vec<&StaleSubscriber<'a>> = movable.iter().collect();
     let with_all = predict(&all);
@@ -64,9 +87,7 @@ pub(super) fn assign_verdicts<'a>(
     for candidate in &movable {
         let subscriber = &log.subscribers[candidate.index];
         let mut one = if let Some(ruled) = &with_all.refusal {
-            let mut one = Evaluation::from(ruled.clone());
-            one.holder = with_all.holder.clone();
-            one
+            Evaluation { holder: with_all.holder.clone(), ..ruled.clone().into() }
         } else if let Some(rule) = candidate.rule.filter(|rule| with_all.bytes < rule.min_reclaim_bytes) {
             Evaluation::from(match log.log {
                 Log::Hedwig(_) => {
@@ -104,6 +125,7 @@ pub(super) fn assign_verdicts<'a>(
         if one.reasons.iter().all(|reason| *reason != candidate.why) {
             one.reasons.push(candidate.why.clone());
         }
-        results[candidate.index] = Some(one);
+        results[candidate.index] = one;
     }
+    results
 }
