@@ -13,11 +13,12 @@ pub(crate) mod visits;
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Mark, Protection, SubscriberCandidate, key_of, subscriber_subject};
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::{Batcher, Class};
+use trimtab_target_api::Batcher;
 
 pub use self::history::{HistorySize, ScanHistory, ShardHistory};
 pub use self::marks::ClearedMark;
@@ -27,6 +28,7 @@ pub(crate) use self::protections::Stored;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Cleared, Room, ShardWatch, Watch};
 use crate::internal::Guard;
+use crate::internal::documents::{self, list_documents};
 
 /// The bucket of the history pages.
 pub const PAGES: &str = "history";
@@ -39,9 +41,6 @@ pub const OWN: &str = "own";
 
 /// The bucket of the protections.
 pub const PROTECTED: &str = trimtab_bus::internal::PROTECTED;
-
-/// The page size for listing documents.
-const LIST_PAGE: usize = 1000;
 
 /// Reads and writes the subscriber state and the protections of one target.
 #[derive(Clone)]
@@ -56,33 +55,6 @@ pub struct Activity {
 /// one entry.
 fn state_subject(log: &SubscriberCandidate, name: &str) -> String {
     subscriber_subject(log.parent_subject(), name)
-}
-
-pub(crate) fn bug(e: impl std::fmt::Display) -> Failure {
-    Failure::new(Class::Bug, e)
-}
-
-/// The key, revision and value of each document with this prefix.
-pub(crate) async fn list_documents<T: for<'de> Deserialize<'de>>(
-    store: &dyn Store,
-    bucket: &str,
-    prefix: &str,
-) -> Result<Vec<(String, u64, T)>, Failure> {
-    let (mut all, mut after) = (Vec::new(), None::<String>);
-    loop {
-        let documents = store.list(bucket, prefix, after.as_deref(), LIST_PAGE).await?;
-        let more = documents.len() == LIST_PAGE;
-        after = documents.last().map(|document| document.key.clone());
-        for document in documents {
-            match serde_json::from_slice(&document.value) {
-                Ok(value) => all.push((document.key, document.revision, value)),
-                Err(e) => return Err(bug(format!("document {bucket}/{} is damaged: {e}", document.key))),
-            }
-        }
-        if !more {
-            return Ok(all);
-        }
-    }
 }
 
 impl Activity {
@@ -100,35 +72,21 @@ impl Activity {
         format!("{}/{}", self.target, key_of(&self.target, subject))
     }
 
-    async fn document<T: for<'de> Deserialize<'de>>(
-        &self,
-        bucket: &str,
-        key: &str,
-    ) -> Result<Option<(T, u64)>, Failure> {
-        let Some(document) = self.store.get(bucket, key).await? else { return Ok(None) };
-        match serde_json::from_slice(&document.value) {
-            Ok(value) => Ok(Some((value, document.revision))),
-            Err(e) => Err(bug(format!("document {bucket}/{key} is damaged: {e}; remove it to continue"))),
-        }
+    async fn document<T: DeserializeOwned>(&self, bucket: &str, key: &str) -> Result<Option<(T, u64)>, Failure> {
+        documents::get(self.store.as_ref(), bucket, key).await
     }
 
-    async fn all<T: for<'de> Deserialize<'de>>(&self, bucket: &str) -> Result<Vec<(String, T)>, Failure> {
+    async fn all<T: DeserializeOwned>(&self, bucket: &str) -> Result<Vec<(String, T)>, Failure> {
         self.list(bucket, &format!("{}/", self.target)).await
     }
 
-    async fn list<T: for<'de> Deserialize<'de>>(
-        &self,
-        bucket: &str,
-        prefix: &str,
-    ) -> Result<Vec<(String, T)>, Failure> {
+    async fn list<T: DeserializeOwned>(&self, bucket: &str, prefix: &str) -> Result<Vec<(String, T)>, Failure> {
         let all = list_documents(self.store.as_ref(), bucket, prefix).await?;
         Ok(all.into_iter().map(|(key, _, value)| (key, value)).collect())
     }
 
     async fn put<T: Serialize>(&self, bucket: &str, key: &str, value: &T, expect: Expect) -> Result<(), Failure> {
-        let value = serde_json::to_vec(value).map_err(bug)?;
-        self.store.put(bucket, key, &value, expect).await?;
-        Ok(())
+        documents::put(self.store.as_ref(), bucket, key, value, expect).await
     }
 
     /// Adds the current marks, protections and action notes to the subscribers of a log that was read for revalidation.

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
-use trimtab_bus::{BusError, Document, Expect, Lease, Store};
+use trimtab_bus::{Expect, Store};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::internal::is_address;
 use trimtab_target_api::{Class, Inventory};
 
-use crate::activity::{MARKS, OWN, PAGES, bug};
+use crate::activity::OWN;
+use crate::internal::documents::{bug, put_if};
+use crate::internal::store_view::view_of_cluster;
 
 /// Attempts to read a shard before it is reported as failed.
 pub const SHARD_TRIES: u64 = 3;
@@ -52,16 +53,11 @@ pub async fn store_of(
         if register && known.get(number) != Some(&updated) {
             known.resize(known.len().max(number + 1), Vec::new());
             known[number] = updated;
-            match store.put(OWN, &key_of(target), &serde_json::to_vec(&known).map_err(bug)?, expect).await {
-                Err(BusError::Conflict { .. }) => continue,
-                written => written?,
-            };
+            if !put_if(store.as_ref(), OWN, &key_of(target), &known, expect).await? {
+                continue;
+            }
         }
-        return Ok(if number == 0 {
-            store
-        } else {
-            Arc::new(ClusterStore { store, prefix: format!("cluster.{number}/") })
-        });
+        return Ok(if number == 0 { store } else { view_of_cluster(store, number) });
     }
 }
 
@@ -108,71 +104,4 @@ async fn find(known: &[Vec<String>], inventory: &dyn Inventory, fingerprint: &[S
         }
     }
     Ok(known.len())
-}
-
-struct ClusterStore {
-    store: Arc<dyn Store>,
-    prefix: String,
-}
-
-impl ClusterStore {
-    fn key(&self, bucket: &str, key: &str) -> String {
-        match (bucket, key.strip_prefix("last/")) {
-            (OWN, _) if key.starts_with(crate::internal::wakes::KEY_PREFIX) => key.to_owned(),
-            (PAGES | MARKS | OWN | crate::sightings::BUCKET, _) => format!("{}{key}", self.prefix),
-            // NATS permissions go by the first segment. `scan --wait` reads warnings without knowing the cluster.
-            (crate::scans::BUCKET, Some(rest)) if !rest.starts_with("warnings/") => {
-                format!("last/{}{rest}", self.prefix)
-            }
-            _ => key.to_owned(),
-        }
-    }
-
-    fn without_prefix(&self, document: Document) -> Document {
-        Document { key: document.key.replacen(&self.prefix, "", 1), ..document }
-    }
-}
-
-pub(crate) type Reply<'a, T> = BoxFuture<'a, trimtab_bus::Result<T>>;
-
-impl Store for ClusterStore {
-    fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> Reply<'a, Option<Document>> {
-        async move { Ok(self.store.get(bucket, &self.key(bucket, key)).await?.map(|one| self.without_prefix(one))) }
-            .boxed()
-    }
-
-    fn put<'a>(&'a self, bucket: &'a str, key: &'a str, value: &'a [u8], expect: Expect) -> Reply<'a, u64> {
-        async move { self.store.put(bucket, &self.key(bucket, key), value, expect).await }.boxed()
-    }
-
-    fn delete<'a>(&'a self, bucket: &'a str, key: &'a str, expect: Expect) -> Reply<'a, ()> {
-        async move { self.store.delete(bucket, &self.key(bucket, key), expect).await }.boxed()
-    }
-
-    fn list<'a>(
-        &'a self,
-        bucket: &'a str,
-        prefix: &'a str,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Reply<'a, Vec<Document>> {
-        async move {
-            let after = after.map(|after| self.key(bucket, after));
-            let documents = self.store.list(bucket, &self.key(bucket, prefix), after.as_deref(), limit).await?;
-            Ok(documents.into_iter().map(|one| self.without_prefix(one)).collect())
-        }
-        .boxed()
-    }
-
-    fn acquire<'a>(&'a self, name: &'a str, holder: &'a str, ttl: Duration) -> Reply<'a, Option<Lease>> {
-        self.store.acquire(name, holder, ttl)
-    }
-
-    fn renew<'a>(&'a self, lease: &'a mut Lease, holder: &'a str) -> Reply<'a, ()> {
-        self.store.renew(lease, holder)
-    }
-
-    fn release(&self, lease: Lease) -> Reply<'_, ()> {
-        self.store.release(lease)
-    }
 }

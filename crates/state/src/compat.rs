@@ -1,4 +1,4 @@
-//! Deprecated names of renamed public items. Each module re-exports its own at the released path.
+//! Released items that trimtab has renamed or no longer uses. Each module re-exports its own at the released path.
 
 use trimtab_events::{Protection, ScanRef, ScanReport, SubscriberCandidate};
 use trimtab_runtime::worker::Failure;
@@ -109,6 +109,11 @@ impl Activity {
 }
 
 impl ScanHistory {
+    /// An unexpired protection that covers `subject`.
+    pub fn find_protection(&self, subject: &str, now_ms: i64) -> Option<&Protection> {
+        self.protections.find(subject, now_ms)
+    }
+
     /// The former name of [`ScanHistory::find_protection`].
     #[deprecated(note = "renamed to `find_protection`")]
     pub fn wish(&self, subject: &str, now_ms: i64) -> Option<&Protection> {

@@ -18,10 +18,13 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use trimtab_bus::internal::is_missing_bucket;
 use trimtab_bus::{BusError, Document, Expect, Store};
 use trimtab_events::{DiskReport, DiskSource, Event, PublishedDiskReport, key_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
+
+use crate::internal::documents::too_many_conflicts;
 
 pub use self::bookie::{BookieDisk, STALE_AFTER_MS, Space};
 pub use self::history::{HISTORY_MS, HOUR_MS, History, Reclaimed};
@@ -81,13 +84,11 @@ fn decode_history(document: &Document) -> Result<History, Failure> {
 
 /// Adds the next step if the bucket is missing, as it is on a bus that release 0.1.0 set up.
 fn explain(error: BusError) -> Failure {
-    match &error {
-        BusError::Refused { why, .. } if why.contains("stream not found") => {
-            let why = format!("the bus has no bucket for disk reports; run `trimtab nats setup` to add it ({error})");
-            Failure::new(Class::Refused, why)
-        }
-        _ => error.into(),
+    if !is_missing_bucket(&error) {
+        return error.into();
     }
+    let why = format!("the bus has no bucket for disk reports; run `trimtab nats setup` to add it ({error})");
+    Failure::new(Class::Refused, why)
 }
 
 /// Whether a stored time supersedes a report. A time in the future comes from a wrong clock, and must not block all
@@ -210,9 +211,6 @@ impl Disks {
                 Err(e) => return Err(explain(e)),
             }
         }
-        Err(Failure::new(
-            Class::Transient,
-            format!("cannot update document {BUCKET}/{key}: too many concurrent changes"),
-        ))
+        Err(too_many_conflicts(BUCKET, key))
     }
 }

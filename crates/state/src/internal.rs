@@ -7,12 +7,14 @@
 mod backup;
 mod blocked;
 mod cluster_tag;
+pub mod documents;
 mod guard;
 mod memory;
 mod name_check;
 pub(crate) mod record;
 mod restore;
-mod scan_store;
+mod scan_protections;
+pub(crate) mod store_view;
 pub mod wakes;
 mod worker;
 

@@ -1,6 +1,7 @@
 //! The state that workers share in the store: scans, subscriber history, protections, quotas and disk reports.
 //!
-//! The module `internal` is unsupported and can change in any release.
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 pub mod activity;
 pub mod caps;

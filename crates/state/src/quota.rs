@@ -14,12 +14,13 @@ mod limited;
 mod tests;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use trimtab_bus::{BusError, Expect, Store};
+use trimtab_bus::{Expect, Store};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::Failure;
@@ -29,6 +30,7 @@ use self::allocation::{Allocation, Demand, Grant, IDLE_SHARE, Member};
 pub use self::limited::{Limited, Paced};
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Share, Sharing};
+use crate::internal::documents::{put_if, too_many_conflicts};
 use crate::internal::{PausedWorker, Precondition};
 
 /// A `worker` that fetches no events while one of the quotas in `shares` is empty, so that the members with a quota
@@ -101,27 +103,23 @@ impl Quota {
         Ok(Quota { store, key: key.to_owned(), member: member.to_owned(), limited, clock, state: state.into() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether the member holds an unexpired grant that allows any operation.
     pub fn may_start(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let some = state.grant.share > 0.0 && (state.grant.at_once > 0 || self.limited.at_once().is_none());
         some && Instant::now() < state.until
     }
 
     /// How long ago the quota expired without being renewed.
     pub fn expired_for(&self) -> Duration {
-        Instant::now().saturating_duration_since(self.state().until)
+        Instant::now().saturating_duration_since(self.state.lock().until)
     }
 
     /// Estimates the demand since the last heartbeat: the whole limit if a task is waiting, otherwise twice the usage.
     /// It is rounded up in steps, so that quotas do not change constantly.
     fn estimate_demand(&self) -> Demand {
         let (made, now, (used, waiting)) = (self.limited.made(), Instant::now(), self.limited.under_way());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let since = made.saturating_sub(state.made) as f64 / (now - state.heartbeat_at).as_secs_f64().max(0.001);
         (state.made, state.heartbeat_at) = (made, now);
         let twice = if self.limited.rate() > 0.0 { 2.0 * since / self.limited.rate() } else { 0.0 };
@@ -134,7 +132,7 @@ impl Quota {
 
     /// Removes the members whose heartbeat has timed out. The timeout is measured locally, because clocks differ.
     fn remove_expired_members(&self, allocation: &mut Allocation) {
-        let (mut state, now, now_ms) = (self.state(), Instant::now(), self.clock.now_ms());
+        let (mut state, now, now_ms) = (self.state.lock(), Instant::now(), self.clock.now_ms());
         state.heartbeats.retain(|name, _| allocation.members.contains_key(name));
         allocation.members.retain(|name, member| {
             let last = state.heartbeats.entry(name.clone()).or_insert((member.at_ms, now));
@@ -147,8 +145,8 @@ impl Quota {
         });
     }
 
-    fn lend(&self, grant: Grant, until: Instant) -> Result<(), Failure> {
-        let mut state = self.state();
+    fn apply_grant(&self, grant: Grant, until: Instant) -> Result<(), Failure> {
+        let mut state = self.state.lock();
         (state.grant, state.until) = (grant, until);
         self.limited.lend(grant.share, grant.at_once, until).map_err(|e| Failure::new(Class::Invalid, e))
     }
@@ -166,27 +164,21 @@ impl Quota {
             let grant = allocation.next_grant(&self.member, wants, self.limited.at_once().unwrap_or(0));
             // Apply a reduction before other members can read it, and an increase only after it is stored.
             let (had, until) = {
-                let state = self.state();
+                let state = self.state.lock();
                 (state.grant, state.until)
             };
             let kept = Grant { share: grant.share.min(had.share), at_once: grant.at_once.min(had.at_once) };
-            self.lend(kept, until)?;
+            self.apply_grant(kept, until)?;
             let held = grant.at_once.max(self.limited.under_way().0);
             let before = allocation.members.get(&self.member).map_or(i64::MIN, |member| member.at_ms);
             let at_ms = self.clock.now_ms().max(before.saturating_add(1));
             allocation.members.insert(self.member.clone(), Member { share: grant.share, at_once: held, at_ms, wants });
-            let value = serde_json::to_vec(&allocation).map_err(|e| Failure::new(Class::Bug, e))?;
-            match self.store.put(BUCKET, &self.key, &value, expect).await {
-                Ok(_) => {
-                    self.lend(grant, begun + timers::scaled(LEASE_DURATION))?;
-                    return Ok(grant.share);
-                }
-                Err(BusError::Conflict { .. }) => {}
-                Err(e) => return Err(e.into()),
+            if put_if(self.store.as_ref(), BUCKET, &self.key, &allocation, expect).await? {
+                self.apply_grant(grant, begun + timers::scaled(LEASE_DURATION))?;
+                return Ok(grant.share);
             }
         }
-        let why = format!("cannot update document {BUCKET}/{}: too many concurrent changes", self.key);
-        Err(Failure::new(Class::Transient, why))
+        Err(too_many_conflicts(BUCKET, &self.key))
     }
 
     async fn read_allocation(&self) -> Result<(Allocation, Expect), Failure> {
@@ -209,7 +201,7 @@ impl Quota {
     pub async fn run_heartbeats(&self) {
         loop {
             if let Err(e) = self.heartbeat().await {
-                let until = self.state().until;
+                let until = self.state.lock().until;
                 match until > Instant::now() {
                     true => debug!(key = self.key, error = %e, "cannot renew the rate limit quota; retrying"),
                     false => {
@@ -217,12 +209,8 @@ impl Quota {
                     }
                 }
             }
-            tokio::time::sleep(if self.may_start() {
-                timers::scaled(HEARTBEAT_INTERVAL)
-            } else {
-                timers::scaled(RETRY_INTERVAL)
-            })
-            .await;
+            let interval = if self.may_start() { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
+            tokio::time::sleep(timers::scaled(interval)).await;
         }
     }
 
@@ -231,15 +219,12 @@ impl Quota {
     /// # Errors
     /// If the store fails. The quota then expires after 10 s.
     pub async fn leave(&self) -> Result<(), Failure> {
-        self.lend(Grant { share: 0.0, at_once: 0 }, Instant::now())?;
+        self.apply_grant(Grant { share: 0.0, at_once: 0 }, Instant::now())?;
         for _ in 0..10 {
             let (mut allocation, expect) = self.read_allocation().await?;
             allocation.members.remove(&self.member);
-            let value = serde_json::to_vec(&allocation).map_err(|e| Failure::new(Class::Bug, e))?;
-            match self.store.put(BUCKET, &self.key, &value, expect).await {
-                Ok(_) => break,
-                Err(BusError::Conflict { .. }) => {}
-                Err(e) => return Err(e.into()),
+            if put_if(self.store.as_ref(), BUCKET, &self.key, &allocation, expect).await? {
+                break;
             }
         }
         Ok(())

@@ -20,9 +20,11 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trimtab_bus::{BusError, Document, Expect, Store};
+use trimtab_bus::{Document, Expect, Store};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::{Batcher, Class};
+
+use crate::internal::documents::{put, put_if, too_many_conflicts};
 
 pub use self::budget::Budget;
 pub use self::gate::Gate;
@@ -56,10 +58,6 @@ fn decode<T: DeserializeOwned>(document: &Document) -> Result<T, Failure> {
         .map_err(|e| Failure::new(Class::Invalid, format!("cannot parse document {BUCKET}/{}: {e}", document.key)))
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Failure> {
-    serde_json::to_vec(value).map_err(|e| Failure::new(Class::Bug, e))
-}
-
 impl Scans {
     /// Uses the documents in `store`.
     pub fn new(store: Arc<dyn Store>) -> Scans {
@@ -79,8 +77,7 @@ impl Scans {
     }
 
     async fn put<T: Serialize>(&self, key: &str, value: &T) -> Result<(), Failure> {
-        self.store.put(BUCKET, key, &encode(value)?, Expect::Anything).await?;
-        Ok(())
+        put(self.store.as_ref(), BUCKET, key, value, Expect::Anything).await
     }
 
     /// Updates a document by compare-and-set, and retries on conflict. `update` returns the new value, or `None` to
@@ -100,16 +97,11 @@ impl Scans {
             };
             let (value, result) = update(stored)?;
             let Some(value) = value else { return Ok(result) };
-            match self.store.put(BUCKET, key, &encode(&value)?, expect).await {
-                Ok(_) => return Ok(result),
-                Err(BusError::Conflict { .. }) => {}
-                Err(e) => return Err(e.into()),
+            if put_if(self.store.as_ref(), BUCKET, key, &value, expect).await? {
+                return Ok(result);
             }
         }
-        Err(Failure::new(
-            Class::Transient,
-            format!("cannot update document {BUCKET}/{key}: too many concurrent changes"),
-        ))
+        Err(too_many_conflicts(BUCKET, key))
     }
 
     /// Like [`Scans::compare_and_set`], but starts from the default value if the document is missing, and always

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Decision, OrphanCandidate, Seen, Sighting, Verdict};
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::Class;
 use uuid::Uuid;
+
+use crate::internal::documents::{Listing, get, put};
 
 /// The bucket of the observations.
 pub const BUCKET: &str = "sightings";
@@ -52,10 +53,6 @@ impl Sightings {
     pub fn new(store: Arc<dyn Store>, target: &str, scan: Uuid, record: bool) -> Sightings {
         let (old, new) = (BTreeMap::new(), BTreeMap::new());
         Sightings { store, target: target.to_owned(), record, scan, range: None, revision: None, old, new, after: None }
-    }
-
-    fn prefix(&self) -> String {
-        format!("{}/", self.target)
     }
 
     fn key(&self, range: i64) -> String {
@@ -120,8 +117,7 @@ impl Sightings {
             if self.record && new.is_empty() && !old.is_empty() {
                 self.store.delete(BUCKET, &key, expect).await?;
             } else if self.record && new != old {
-                let value = serde_json::to_vec(&new).map_err(|e| Failure::new(Class::Bug, e))?;
-                self.store.put(BUCKET, &key, &value, expect).await?;
+                put(self.store.as_ref(), BUCKET, &key, &new, expect).await?;
             }
             self.after = Some(key);
         }
@@ -129,13 +125,8 @@ impl Sightings {
             self.forget_before(next.map(|range| self.key(range))).await?;
         }
         let Some(range) = next else { return Ok(()) };
-        let key = self.key(range);
-        if let Some(document) = self.store.get(BUCKET, &key).await? {
-            self.revision = Some(document.revision);
-            self.old = serde_json::from_slice(&document.value).map_err(|e| {
-                let why = format!("document {BUCKET}/{key} is damaged: {e}; remove it to continue");
-                Failure::new(Class::Bug, why)
-            })?;
+        if let Some((old, revision)) = get(self.store.as_ref(), BUCKET, &self.key(range)).await? {
+            (self.old, self.revision) = (old, Some(revision));
         }
         self.range = Some(range);
         Ok(())
@@ -143,18 +134,16 @@ impl Sightings {
 
     /// Deletes the ranges between the previous and the next one, which no longer contain unreferenced ledgers.
     async fn forget_before(&mut self, next: Option<String>) -> Result<(), Failure> {
-        loop {
-            let documents = self.store.list(BUCKET, &self.prefix(), self.after.as_deref(), LIST_PAGE).await?;
-            if documents.is_empty() {
-                return Ok(());
+        let prefix = format!("{}/", self.target);
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, &prefix, LIST_PAGE);
+        listing.after.clone_from(&self.after);
+        while let Some(document) = listing.next().await? {
+            if next.as_ref().is_some_and(|next| document.key >= *next) {
+                break;
             }
-            for document in documents {
-                if next.as_ref().is_some_and(|next| document.key >= *next) {
-                    return Ok(());
-                }
-                self.store.delete(BUCKET, &document.key, Expect::Anything).await?;
-                self.after = Some(document.key);
-            }
+            self.store.delete(BUCKET, &document.key, Expect::Anything).await?;
+            self.after = Some(document.key);
         }
+        Ok(())
     }
 }

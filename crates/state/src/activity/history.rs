@@ -18,9 +18,7 @@ use tracing::warn;
 use trimtab_bus::Expect;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::names::group_of;
-use trimtab_events::{
-    Evidence, History, Log, Mark, Protection, Subscriber, SubscriberCandidate, SubscriberClass, key_of,
-};
+use trimtab_events::{Evidence, History, Log, Mark, Subscriber, SubscriberCandidate, SubscriberClass, key_of};
 use trimtab_policy::{StoredProtections, holds, mutant};
 use trimtab_runtime::worker::Failure;
 
@@ -30,6 +28,7 @@ use super::notes::ActionNote;
 use super::pages::{ENTRY_BYTES, MAGIC, Observation, PAGE_ENTRIES, PageIndex, progress_number, seconds, short_key};
 use super::spelling::{stored_spelling, update_mark};
 use super::{Activity, ClearedMark, MARKS, OWN, PAGES, protections, state_subject};
+use crate::internal::documents::Listing;
 
 /// The longest gap between two observations that counts as idle time, in seconds.
 const MAX_IDLE_GAP_S: u32 = 7 * 86_400;
@@ -54,18 +53,14 @@ impl Activity {
     /// # Errors
     /// If the store cannot be read.
     pub async fn history_size(&self) -> Result<HistorySize, Failure> {
-        let (mut size, mut after) = (HistorySize::default(), None::<String>);
-        let prefix = format!("{}/", self.target);
-        loop {
-            let documents = self.store.list(PAGES, &prefix, after.as_deref(), 16).await?;
-            let Some(last) = documents.last() else { return Ok(size) };
-            after = Some(last.key.clone());
-            for document in &documents {
-                size.documents += 1;
-                size.bytes += document.value.len();
-                size.largest = size.largest.max(document.value.len());
-            }
+        let (mut size, prefix) = (HistorySize::default(), format!("{}/", self.target));
+        let mut listing = Listing::new(self.store.as_ref(), PAGES, &prefix, 16);
+        while let Some(document) = listing.next().await? {
+            size.documents += 1;
+            size.bytes += document.value.len();
+            size.largest = size.largest.max(document.value.len());
         }
+        Ok(size)
     }
 
     /// Loads the action notes, protections and marks for a scan. They are few, so they are held in memory.
@@ -113,11 +108,6 @@ pub struct ScanHistory {
 }
 
 impl ScanHistory {
-    /// An unexpired protection that covers `subject`.
-    pub fn find_protection(&self, subject: &str, now_ms: i64) -> Option<&Protection> {
-        self.protections.find(subject, now_ms)
-    }
-
     /// Opens the history of one shard. Set `record` to store the observations, but only if the whole shard is read.
     ///
     /// # Errors
@@ -352,7 +342,7 @@ impl ShardHistory {
         let noted = self.own.get(&key);
         let found_alive = noted.map_or(0, |own| seconds(own.alive_ms));
         let is_at_noted_position =
-            noted.and_then(|own| own.stood.as_ref()).is_some_and(|stood| stood.progress == *progress);
+            noted.and_then(|own| own.position.as_ref()).is_some_and(|position| position.progress == *progress);
         if found_alive > 0 && !is_at_noted_position {
             self.obsolete_notes.push(subject.to_owned());
         }
@@ -486,15 +476,14 @@ impl ShardHistory {
         let mut keep: HashSet<String> =
             (0..pages).map(|number| Self::page_key(&self.prefix, &self.new, number)).collect();
         keep.insert(format!("{}/directory", self.prefix));
-        let (prefix, mut after) = (format!("{}/", self.prefix), None::<String>);
-        loop {
-            let found = store.list(PAGES, &prefix, after.as_deref(), 8).await?;
-            let Some(last) = found.last() else { return Ok(()) };
-            after = Some(last.key.clone());
-            for document in found.iter().filter(|document| !keep.contains(&document.key)) {
+        let prefix = format!("{}/", self.prefix);
+        let mut listing = Listing::new(store.as_ref(), PAGES, &prefix, 8);
+        while let Some(document) = listing.next().await? {
+            if !keep.contains(&document.key) {
                 store.delete(PAGES, &document.key, Expect::Anything).await?;
             }
         }
+        Ok(())
     }
 
     async fn write_page(&mut self) -> Result<(), Failure> {

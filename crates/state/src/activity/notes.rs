@@ -22,8 +22,8 @@ pub(super) struct ActionNote {
     pub(super) alive_ms: i64,
     /// The position that an action found, if the only evidence of activity was a position that the topic's owner had
     /// not persisted. Kept for the next action while the subscriber's progress is unchanged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) stood: Option<UnpersistedPosition>,
+    #[serde(rename = "stood", default, skip_serializing_if = "Option::is_none")]
+    pub(super) position: Option<UnpersistedPosition>,
     /// The note is kept for as long as these apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) overwritten: Option<Overwritten>,
@@ -37,16 +37,14 @@ pub(super) struct UnpersistedPosition {
 
 impl ActionNote {
     pub(super) fn new(subject: String) -> ActionNote {
-        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, stood: None, overwritten: None }
+        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, position: None, overwritten: None }
     }
 
     /// Adds the unpersisted position to a subscriber, unless the subscriber has moved since.
     pub(super) fn apply_to(&self, subscriber: &mut Subscriber) {
-        let Some(stood) = self.stood.as_ref().filter(|stood| subscriber.progress.present() == Some(&stood.progress))
-        else {
-            return;
-        };
-        subscriber.stood = Some(ObservedPosition { at: stood.at, since_ms: self.alive_ms });
+        let progress = subscriber.progress.present();
+        let Some(position) = self.position.as_ref().filter(|noted| progress == Some(&noted.progress)) else { return };
+        subscriber.stood = Some(ObservedPosition { at: position.at, since_ms: self.alive_ms });
         subscriber.alive_ms = subscriber.alive_ms.max(self.alive_ms);
     }
 }
@@ -82,14 +80,10 @@ impl Activity {
         };
         let key = self.key(&subject);
         let known = self.document::<ActionNote>(OWN, &key).await?;
-        let (mut own, expect) = match known {
-            Some((own, revision)) if own.chain.iter().any(|progress| progress == decided) => {
-                (own, Expect::Revision(revision))
-            }
-            other => {
-                let expect = other.map_or(Expect::Absent, |(_, revision)| Expect::Revision(revision));
-                (ActionNote { chain: vec![decided.to_owned()], ..ActionNote::new(subject) }, expect)
-            }
+        let expect = known.as_ref().map_or(Expect::Absent, |(_, revision)| Expect::Revision(*revision));
+        let mut own = match known {
+            Some((own, _)) if own.chain.iter().any(|progress| progress == decided) => own,
+            _ => ActionNote { chain: vec![decided.to_owned()], ..ActionNote::new(subject) },
         };
         own.chain.push(after.clone());
         own.until_ms = now_ms;
@@ -97,7 +91,7 @@ impl Activity {
     }
 
     /// Records that an action found a subscriber active: it was online, it reconnected, or the topic's owner had it at
-    /// `stood_at`, ahead of the metadata. Finding the same position again is not new activity.
+    /// `found_at`, ahead of the metadata. Finding the same position again is not new activity.
     ///
     /// # Errors
     /// If the store cannot be written.
@@ -105,16 +99,19 @@ impl Activity {
         &self,
         log: &SubscriberCandidate,
         name: &str,
-        stood_at: Option<u64>,
+        found_at: Option<u64>,
         now_ms: i64,
     ) -> Result<(), Failure> {
         let subject = state_subject(log, name);
         let key = self.key(&subject);
         let now = log.subscribers.iter().find(|s| s.name == name).and_then(|s| s.progress.present());
-        let stood = stood_at.zip(now).map(|(at, progress)| UnpersistedPosition { at, progress: progress.clone() });
-        if stood.is_some() && self.document::<ActionNote>(OWN, &key).await?.is_some_and(|(own, _)| own.stood == stood) {
+        let position = found_at.zip(now).map(|(at, progress)| UnpersistedPosition { at, progress: progress.clone() });
+        if position.is_some()
+            && self.document::<ActionNote>(OWN, &key).await?.is_some_and(|(own, _)| own.position == position)
+        {
             return Ok(());
         }
-        self.put(OWN, &key, &ActionNote { alive_ms: now_ms, stood, ..ActionNote::new(subject) }, Expect::Anything).await
+        self.put(OWN, &key, &ActionNote { alive_ms: now_ms, position, ..ActionNote::new(subject) }, Expect::Anything)
+            .await
     }
 }

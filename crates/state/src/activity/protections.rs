@@ -7,8 +7,9 @@ use trimtab_events::{Protection, SubscriberCandidate};
 use trimtab_policy::StoredProtections;
 use trimtab_runtime::worker::Failure;
 
-use super::{Activity, PROTECTED, bug};
+use super::{Activity, PROTECTED};
 use crate::internal::Guard;
+use crate::internal::documents::bug;
 use crate::internal::record::record_removal;
 
 /// The target names of a command that runs without a configuration.

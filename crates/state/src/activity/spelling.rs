@@ -10,7 +10,7 @@ pub(super) fn stored_spelling(log: &SubscriberCandidate, subscriber: &Subscriber
     let Log::Pulsar(topic) = &log.log else { return None };
     let detail = topic.cursors.present()?.iter().find(|cursor| cursor.name == subscriber.name)?.detail.as_ref()?;
     // A connected consumer is part of the progress.
-    (topic.partition == Partition::None && detail.told.is_none_or(|told| told.consumers == 0))
+    (topic.partition == Partition::None && detail.told.is_none_or(|stats| stats.consumers == 0))
         .then(|| short_key(&format!("{}\0{}", topic.subject, detail.progress)))
 }
 

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use trimtab_target_api::{Inventory, TargetError};
 
-use super::memory::lock;
 use super::record::{Binding, Cluster};
 use crate::activity::Activity;
 
@@ -57,7 +56,7 @@ impl TargetCluster {
             return Owner::This;
         }
         let Some(guard) = self.activity.guard() else { return Owner::Unknown };
-        let configured = lock(&guard.shared.configured);
+        let configured = guard.shared.configured.lock();
         // Of a target that this process does not serve, only the name is known.
         let is_owner = |name: &String| configured.get(name).map_or(name == target, |cluster| binding.has(cluster));
         let mut others = guard.target.others.iter().filter(|name| *name != self.activity.target());

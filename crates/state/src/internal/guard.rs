@@ -1,9 +1,10 @@
 //! Selects the protections of one cluster, and refuses to return them if some may be missing.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::{info, warn};
 use trimtab_bus::Store;
 use trimtab_events::Protection;
@@ -13,7 +14,7 @@ use trimtab_target_api::Inventory;
 
 use super::backup::{Backup, SavedProtection};
 use super::blocked::Blocked;
-use super::memory::{Reading, RememberedStore, lock};
+use super::memory::{Reading, RememberedStore};
 use super::record::{Cluster, StoreRecord};
 use super::worker::{PausedWorker, Precondition};
 use crate::activity::{Activity, DEFAULT_TARGETS};
@@ -88,12 +89,12 @@ impl Guard {
     }
 
     pub(super) fn cluster(&self) -> Cluster {
-        Cluster { addresses: self.target.addresses.clone(), fingerprint: lock(&self.state).fingerprint.clone() }
+        Cluster { addresses: self.target.addresses.clone(), fingerprint: self.state.lock().fingerprint.clone() }
     }
 
     fn set_fingerprint(&self, fingerprint: &[String]) {
-        lock(&self.state).fingerprint = fingerprint.to_vec();
-        lock(&self.shared.configured).insert(self.target.name.clone(), self.cluster());
+        self.state.lock().fingerprint = fingerprint.to_vec();
+        self.shared.configured.lock().insert(self.target.name.clone(), self.cluster());
     }
 
     /// All protections apply to such a target, and its own apply to all others.
@@ -108,7 +109,7 @@ impl Guard {
 
     /// The result of the last read.
     pub fn last_check(&self) -> Result<(), Blocked> {
-        lock(&self.state).blocked.clone().map_or(Ok(()), Err)
+        self.state.lock().blocked.clone().map_or(Ok(()), Err)
     }
 
     /// The protections that apply to the cluster, and why they may be incomplete.
@@ -119,7 +120,7 @@ impl Guard {
 
     pub(super) fn applicable<'a>(&'a self, content: &'a Backup) -> impl Iterator<Item = &'a SavedProtection> {
         let mut names = self.names_in(&content.store);
-        names.extend(lock(&self.state).possible_names.clone());
+        names.extend(self.state.lock().possible_names.clone());
         let applies =
             move |one: &&SavedProtection| names.contains(&one.target) || one.stored().applies_to(&self.target.name);
         content.protections.iter().filter(applies)
@@ -131,7 +132,7 @@ impl Guard {
             let first = self.of_unknown_targets(content).into_iter().next();
             *blocked = first.map(|SavedProtection { target, subject, .. }| Blocked::UnknownTarget { target, subject });
         }
-        lock(&self.state).blocked =
+        self.state.lock().blocked =
             result.as_ref().map_or_else(|e| Some(e.clone().into()), |read| read.blocked.clone());
         result
     }
@@ -144,7 +145,7 @@ impl Guard {
     fn names_in(&self, record: &StoreRecord) -> BTreeSet<String> {
         let cluster = self.cluster();
         let bound = record.targets.iter().filter(|(_, binding)| binding.has(&cluster)).map(|(name, _)| name.clone());
-        bound.chain(lock(&self.state).former_names.clone()).collect()
+        bound.chain(self.state.lock().former_names.clone()).collect()
     }
 
     /// The unexpired protections that are stored under another name, and could cover a resource of this system.
@@ -159,7 +160,7 @@ impl Guard {
     /// Those of [`Guard::of_other_targets`] that belong to no configured cluster.
     pub(super) fn of_unknown_targets(&self, content: &Backup) -> Vec<SavedProtection> {
         let (bindings, GuardedTarget { name, others, .. }) = (&content.store.targets, &self.target);
-        let mut clusters: Vec<Cluster> = lock(&self.shared.configured).values().cloned().collect();
+        let mut clusters: Vec<Cluster> = self.shared.configured.lock().values().cloned().collect();
         clusters.extend(others.iter().filter_map(|name| bindings.get(name)).flat_map(|one| one.clusters.clone()));
         let mut known = self.names_in(&content.store);
         known.extend(others.iter().cloned());
@@ -194,10 +195,10 @@ impl Guard {
             let tokens: BTreeSet<String> = clusters.into_iter().flat_map(|cluster| cluster.fingerprint).collect();
             match inventory.has_fingerprint(&Vec::from_iter(tokens)).await {
                 Ok(false) => {}
-                Ok(true) => drop(lock(&self.state).former_names.insert(name.clone())),
+                Ok(true) => drop(self.state.lock().former_names.insert(name.clone())),
                 Err(error) => {
                     warn!(name, %error, "cannot rule out that this cluster had that target name; its protections apply");
-                    lock(&self.state).possible_names.insert(name.clone());
+                    self.state.lock().possible_names.insert(name.clone());
                 }
             }
         }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::warn;
 use trimtab_bus::Store;
 use trimtab_events::key_of;
@@ -17,7 +18,7 @@ use trimtab_target_api::{Batcher, Class};
 use super::backup::{Backup, MemoryState};
 use super::blocked::{Blocked, Loss};
 use super::record::Cluster;
-use crate::activity::bug;
+use crate::internal::documents::bug;
 
 const PREFIX: &str = "protections-";
 
@@ -45,10 +46,6 @@ pub struct RememberedStore {
 pub(super) struct Reading {
     pub(super) content: Arc<Backup>,
     pub(super) blocked: Option<Blocked>,
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn generation(copy: &Backup) -> u64 {
@@ -108,7 +105,7 @@ impl RememberedStore {
                 None => content.store.id.is_none() && content.protections.is_empty(),
             };
             if is_current {
-                let mut last = lock(&self.last);
+                let mut last = self.last.lock();
                 if last.as_deref().map(generation) < known.as_deref().map(generation) {
                     *last = known;
                 }
@@ -158,7 +155,7 @@ impl RememberedStore {
     }
 
     fn recall(&self) -> Result<Recalled, Failure> {
-        let (_lock, last) = (self.lock_directory(), lock(&self.last).clone());
+        let (_lock, last) = (self.lock_directory(), self.last.lock().clone());
         let others = if last.is_none() { self.read_other_files()? } else { Vec::new() };
         Ok(Recalled { own: self.newest(last)?, others })
     }
@@ -183,7 +180,7 @@ impl RememberedStore {
 
     /// Returns false if the memory is no longer `known`, because a concurrent read has replaced it.
     fn replace(&self, known: Option<&Backup>, new: Arc<Backup>, keeps_known: bool) -> Result<bool, Failure> {
-        let (_lock, last) = (self.lock_directory(), lock(&self.last).clone());
+        let (_lock, last) = (self.lock_directory(), self.last.lock().clone());
         if self.newest(last)?.as_deref() != known {
             return Ok(false);
         }
@@ -191,7 +188,7 @@ impl RememberedStore {
             self.write(known, Some(format!("lost-protections-{}.json", new.saved_ms)));
         }
         self.write(&new, None);
-        *lock(&self.last) = Some(new);
+        *self.last.lock() = Some(new);
         Ok(true)
     }
 

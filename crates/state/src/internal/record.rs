@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trimtab_bus::internal::PROTECTION_RECORDS;
-use trimtab_bus::{BusError, Expect, Store};
+use trimtab_bus::{Expect, Store};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::internal::is_same_cluster;
 use uuid::Uuid;
 
 use super::SavedProtection;
-use crate::activity::bug;
+use super::documents::{put, put_if};
 
 const KEY: &str = "store";
 
@@ -98,12 +98,8 @@ impl StoreRecord {
             let mut new = old.clone();
             new.id.get_or_insert_with(Uuid::now_v7);
             change(&mut new);
-            if new == old {
+            if new == old || put_if(store, PROTECTION_RECORDS, KEY, &new, expect).await? {
                 return Ok(());
-            }
-            match store.put(PROTECTION_RECORDS, KEY, &serde_json::to_vec(&new).map_err(bug)?, expect).await {
-                Err(BusError::Conflict { .. }) => {}
-                written => return Ok(written.map(drop)?),
             }
         }
     }
@@ -115,8 +111,7 @@ impl StoreRecord {
 
 /// Records that the protection under `key` is removed or shortened on purpose. Call it before the change.
 pub(crate) async fn record_removal(store: &dyn Store, key: &str, revision: u64) -> Result<(), Failure> {
-    let (key, value) = (format!("removed/{key}"), revision.to_string());
-    Ok(store.put(PROTECTION_RECORDS, &key, value.as_bytes(), Expect::Anything).await.map(drop)?)
+    put(store, PROTECTION_RECORDS, &format!("removed/{key}"), &revision, Expect::Anything).await
 }
 
 /// Whether this revision of a protection, or a later one, was removed or shortened on purpose.

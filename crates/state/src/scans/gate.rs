@@ -1,14 +1,15 @@
 //! The gate of a scan. It is written when the scan ends, and executors check it before each action.
 
 use serde::{Deserialize, Serialize};
-use trimtab_bus::{BusError, Expect};
+use trimtab_bus::Expect;
 use trimtab_events::{Proposed, ScanRef, ScanReport, Scope, key_of};
 use trimtab_policy::mutant;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::{BUCKET, Scans, decode, encode};
+use super::{BUCKET, Scans, decode};
+use crate::internal::documents::{Listing, put, put_if};
 
 /// Decides whether the decisions of a finished scan may be executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,8 +57,7 @@ impl Scans {
         if !report.scope.exclude.is_empty() {
             self.put(&exclusions_key(gate.scan.id), &report.scope.exclude).await?;
         }
-        self.store.put(BUCKET, &key, &encode(gate)?, expect).await?;
-        Ok(())
+        put(self.store.as_ref(), BUCKET, &key, gate, expect).await
     }
 
     /// The gate of a scan, once it has ended.
@@ -75,19 +75,16 @@ impl Scans {
     /// If the store fails.
     pub async fn gates(&self, since_ms: i64, limit: usize) -> Result<Vec<Gate>, Failure> {
         let ms = u64::try_from(since_ms).unwrap_or(0);
-        let mut after = gate_key(uuid::Builder::from_unix_timestamp_millis(ms, &[0; 10]).into_uuid());
         let mut newest = std::collections::VecDeque::new();
-        loop {
-            let page = self.store.list(BUCKET, "gate/", Some(&after), 256).await?;
-            let Some(last) = page.last() else { return Ok(newest.into_iter().rev().collect()) };
-            after.clone_from(&last.key);
-            for document in &page {
-                newest.push_back(decode(document)?);
-                if newest.len() > limit {
-                    newest.pop_front();
-                }
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, "gate/", 256);
+        listing.after = Some(gate_key(uuid::Builder::from_unix_timestamp_millis(ms, &[0; 10]).into_uuid()));
+        while let Some(document) = listing.next().await? {
+            newest.push_back(decode(&document)?);
+            if newest.len() > limit {
+                newest.pop_front();
             }
         }
+        Ok(newest.into_iter().rev().collect())
     }
 
     /// Creates the gate of an approved plan, which has no scan to write one. A plan can be approved only once.
@@ -95,13 +92,10 @@ impl Scans {
     /// # Errors
     /// If the store fails, or the gate already exists.
     pub async fn approve(&self, gate: &Gate) -> Result<(), Failure> {
-        match self.store.put(BUCKET, &gate_key(gate.scan.id), &encode(gate)?, Expect::Absent).await {
-            Ok(_) => Ok(()),
-            Err(BusError::Conflict { .. }) => {
-                Err(Failure::new(Class::Gone, format!("plan {} is already approved", gate.scan.id)))
-            }
-            Err(e) => Err(e.into()),
+        if !put_if(self.store.as_ref(), BUCKET, &gate_key(gate.scan.id), gate, Expect::Absent).await? {
+            return Err(Failure::new(Class::Gone, format!("plan {} is already approved", gate.scan.id)));
         }
+        Ok(())
     }
 
     /// Closes a gate. No further action of the scan starts until a user confirms it.

@@ -1,14 +1,15 @@
 //! Which scan leads a target. Fencing tokens keep a leader that lost its lease from replacing its successor.
 
 use serde::{Deserialize, Serialize};
-use trimtab_bus::{BusError, Expect};
+use trimtab_bus::Expect;
 use trimtab_events::ScanRef;
 use trimtab_policy::mutant;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::{BUCKET, Scans, encode};
+use super::{BUCKET, Scans};
+use crate::internal::documents::{Listing, put_if};
 
 /// The heartbeat timeout of a leader. After it, another scan may lead, and executors stop waiting for the leader's scan
 /// to end.
@@ -43,14 +44,11 @@ impl Scans {
     /// If the store fails.
     pub async fn scanned_targets(&self) -> Result<Vec<String>, Failure> {
         let (prefix, mut targets) = (leader_key(""), Vec::<String>::new());
-        loop {
-            let after = targets.last().map(|target| leader_key(target));
-            let page = self.store.list(BUCKET, &prefix, after.as_deref(), 256).await?;
-            if page.is_empty() {
-                return Ok(targets);
-            }
-            targets.extend(page.into_iter().map(|document| document.key[prefix.len()..].to_owned()));
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, &prefix, 256);
+        while let Some(document) = listing.next().await? {
+            targets.push(document.key[prefix.len()..].to_owned());
         }
+        Ok(targets)
     }
 
     /// Stores `leader` as the leader of a target.
@@ -99,11 +97,8 @@ impl Scans {
         }
         if now_ms.abs_diff(leader.at_ms) > HEARTBEAT_INTERVAL_MS.unsigned_abs() {
             leader.at_ms = now_ms;
-            match self.store.put(BUCKET, &key, &encode(&leader)?, Expect::Revision(revision)).await {
-                // A conflict means another heartbeat or a new leader. The next call detects a new leader.
-                Ok(_) | Err(BusError::Conflict { .. }) => {}
-                Err(e) => return Err(e.into()),
-            }
+            // A conflict means another heartbeat or a new leader. The next call detects a new leader.
+            put_if(self.store.as_ref(), BUCKET, &key, &leader, Expect::Revision(revision)).await?;
         }
         Ok(true)
     }

@@ -1,5 +1,6 @@
 //! Checks a finished scan against the safety limits. Each check returns why the scan must be stopped, or `None`.
 
+use trimtab_bus::internal::signed;
 use trimtab_events::internal::v1::ScanStop;
 use trimtab_events::{Proposed, ScanReport};
 use trimtab_runtime::values::show_bytes;
@@ -13,7 +14,7 @@ use crate::caps::Caps;
 /// clock is behind the local one.
 pub fn check_clock_skew(newest_ms: i64, behind_ms: i64, now_ms: i64, caps: &Caps) -> Option<String> {
     let ahead_ms = newest_ms.saturating_sub(now_ms);
-    let limit_ms = i64::try_from(caps.max_clock_skew.as_millis()).unwrap_or(i64::MAX);
+    let limit_ms = signed(caps.max_clock_skew.as_millis());
     let (skew_ms, direction, effect) = if behind_ms > limit_ms {
         (behind_ms, "behind", "older")
     } else if ahead_ms > limit_ms {
@@ -119,7 +120,7 @@ fn check_totals(proposed: Proposed, caps: &Caps) -> Option<String> {
         ));
     }
     (proposed.bytes > caps.max_bytes).then(|| {
-        let size = |bytes: u64| show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
+        let size = |bytes: u64| show_bytes(signed(bytes));
         let limit = size(caps.max_bytes);
         let bytes = above_limit(size(proposed.bytes), &limit);
         format!("the actions would delete {bytes}, more than the limit of {limit} (max_bytes)")

@@ -6,6 +6,7 @@ use trimtab_events::key_of;
 use trimtab_runtime::worker::Failure;
 
 use super::{BUCKET, Scans, decode};
+use crate::internal::documents::Listing;
 
 /// A scheduled rescan of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,18 +45,15 @@ impl Scans {
     }
 
     async fn first_revisits(&self, limit: usize, wanted: impl Fn(&Revisit) -> bool) -> Result<Vec<Revisit>, Failure> {
-        let (mut due, mut after) = (Vec::new(), None::<String>);
-        loop {
-            let page = self.store.list(BUCKET, "revisit/", after.as_deref(), 256).await?;
-            let Some(last) = page.last() else { return Ok(due) };
-            after = Some(last.key.clone());
-            for document in &page {
-                let revisit: Revisit = decode(document)?;
-                if wanted(&revisit) && due.len() < limit {
-                    due.push(revisit);
-                }
+        let mut due = Vec::new();
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, "revisit/", 256);
+        while let Some(document) = listing.next().await? {
+            let revisit: Revisit = decode(&document)?;
+            if wanted(&revisit) && due.len() < limit {
+                due.push(revisit);
             }
         }
+        Ok(due)
     }
 
     /// Removes a revisit.

@@ -1,12 +1,13 @@
 //! Stores the progress and the shard list of a running scan.
 
-use trimtab_bus::{BusError, Expect};
+use trimtab_bus::Expect;
 use trimtab_events::ScanRef;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::{BUCKET, Progress, SHARDS_PAGE, Scans, encode};
+use super::{BUCKET, Progress, SHARDS_PAGE, Scans};
+use crate::internal::documents::put_if;
 
 impl Scans {
     /// The progress of a running scan.
@@ -27,11 +28,7 @@ impl Scans {
         for (page, names) in shards.chunks(SHARDS_PAGE).enumerate() {
             self.put(&shards_key(id, fence, page), &names).await?;
         }
-        match self.store.put(BUCKET, &progress_key(id), &encode(progress)?, Expect::Absent).await {
-            Ok(_) => Ok(true),
-            Err(BusError::Conflict { .. }) => Ok(false),
-            Err(e) => Err(e.into()),
-        }
+        put_if(self.store.as_ref(), BUCKET, &progress_key(id), progress, Expect::Absent).await
     }
 
     /// Updates the progress of a scan by compare-and-set. `update` returns whether it changed anything, and a result.

@@ -1,13 +1,14 @@
 //! The targets on which no action may start, because an action had an effect that its decision did not list.
 
 use serde::{Deserialize, Serialize};
+use trimtab_bus::Expect;
 use trimtab_bus::internal::PROTECTION_RECORDS;
-use trimtab_bus::{BusError, Expect};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::{Scans, encode};
+use super::Scans;
+use crate::internal::documents::put_if;
 
 /// One document for all targets, beside the protections: only there may both executors and operators write on NATS.
 const KEY: &str = "stops";
@@ -61,9 +62,8 @@ impl Stops<'_> {
         loop {
             let (mut stops, expect) = self.read().await?;
             change(&mut stops);
-            match self.0.store.put(PROTECTION_RECORDS, KEY, &encode(&stops)?, expect).await {
-                Err(BusError::Conflict { .. }) => {}
-                written => return Ok(written.map(drop)?),
+            if put_if(self.0.store.as_ref(), PROTECTION_RECORDS, KEY, &stops, expect).await? {
+                return Ok(());
             }
         }
     }

@@ -16,14 +16,10 @@ impl Scans {
             bytes += warning.len();
             bytes < trimtab_bus::MAX_VALUE_BYTES / 4
         });
-        if warnings.len() < all {
-            warnings.push(format!(
-                "{} in the scanner's log",
-                match all - warnings.len() {
-                    1 => "1 more warning is".to_owned(),
-                    more => format!("{more} more warnings are"),
-                }
-            ));
+        match all - warnings.len() {
+            0 => {}
+            1 => warnings.push("1 more warning is in the scanner's log".to_owned()),
+            more => warnings.push(format!("{more} more warnings are in the scanner's log")),
         }
         self.update_or_default(&warnings_key(target), |stored: &mut (Uuid, Vec<String>)| {
             *stored = (scan, warnings.clone())

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -25,10 +26,7 @@ static PID_SPACE: LazyLock<Option<String>> = LazyLock::new(|| {
 static PROCESS: LazyLock<Uuid> = LazyLock::new(Uuid::now_v7);
 
 /// The claims that this process has not dropped.
-fn live_claims() -> MutexGuard<'static, BTreeSet<Uuid>> {
-    static LIVE: Mutex<BTreeSet<Uuid>> = Mutex::new(BTreeSet::new());
-    LIVE.lock().unwrap_or_else(PoisonError::into_inner)
-}
+static LIVE_CLAIMS: Mutex<BTreeSet<Uuid>> = Mutex::new(BTreeSet::new());
 
 /// A claim as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +46,7 @@ impl Holder {
 
     pub(super) fn is_alive(&self) -> bool {
         if self.process == *PROCESS {
-            return live_claims().contains(&self.claim);
+            return LIVE_CLAIMS.lock().contains(&self.claim);
         }
         let is_visible = self.pid_space.is_some() && self.pid_space == *PID_SPACE;
         self.until_ms > wall_clock_ms() && (!is_visible || Path::new(&format!("/proc/{}", self.pid)).exists())
@@ -64,7 +62,7 @@ pub struct Claim {
 impl Claim {
     pub(super) fn new(record: &Record, namespace: &str) -> Claim {
         let (id, record, namespace) = (Uuid::now_v7(), record.clone(), namespace.to_owned());
-        live_claims().insert(id);
+        LIVE_CLAIMS.lock().insert(id);
         let renew = async move {
             loop {
                 tokio::time::sleep(RENEW_EVERY).await;
@@ -89,6 +87,6 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        live_claims().remove(&self.id);
+        LIVE_CLAIMS.lock().remove(&self.id);
     }
 }

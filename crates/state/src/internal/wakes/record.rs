@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use trimtab_bus::{BusError, Expect, Store};
+use trimtab_bus::{Expect, Store};
 use trimtab_runtime::worker::Failure;
 
 use super::claim::Holder;
-use crate::activity::{OWN, bug};
+use crate::activity::OWN;
+use crate::internal::documents::{bug, put_if};
 
 /// The key is the same for all sources of a cluster.
 pub(crate) const KEY_PREFIX: &str = "woken.";
@@ -84,12 +85,8 @@ impl Record {
             entries.values_mut().for_each(Entry::drop_dead_holders);
             let result = change(&mut entries);
             entries.retain(|_, entry| !(entry.is_unused() && entry.addresses.is_empty()));
-            if entries == stored {
+            if entries == stored || put_if(self.store.as_ref(), OWN, &self.key, &entries, expect).await? {
                 return Ok(result);
-            }
-            match self.store.put(OWN, &self.key, &serde_json::to_vec(&entries).map_err(bug)?, expect).await {
-                Err(BusError::Conflict { .. }) => {}
-                written => return Ok(written.map(|_| result)?),
             }
         }
     }
