@@ -3,167 +3,142 @@
 use opentelemetry::trace::TraceContextExt;
 use tracing::{Span, info, info_span, warn};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
-use trimtab_events::{
-    Announced, Candidate, Decision, Event, LedgerCandidate, Notice, ScanReport, Trace, Verdict, event_id,
-};
+use trimtab_events::{Announced, Candidate, Decision, LedgerCandidate, Notice, Reason, ScanReport, Trace, event_id};
 use trimtab_policy::rules::exclude::UNKNOWN;
-use trimtab_policy::{Context, mutant};
-use trimtab_runtime::clock::timestamp;
+use trimtab_policy::{Context, Policy, mutant};
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::ClearedMark;
 use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::sightings::Sightings;
-use trimtab_target_api::{Reads, TargetError};
+use trimtab_target_api::Reads;
 
 use crate::due::horizon_ms;
 use crate::evaluate::loads::Loads;
-use crate::evaluate::{Evaluator, History, ScanPolicy};
+use crate::evaluate::{Evaluator, History, PassError, ScanPolicy};
 use crate::publish::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::scanner::Scanner;
 use crate::shard::ShardScan;
 
 impl Scanner {
-    /// Makes one pass over a shard and publishes its candidates. The inner error is from reading the target; the outer
-    /// one is from the store, the bus or the scope.
-    pub(crate) async fn publish_candidates(
-        &self,
-        shard: &str,
-        scan: &mut ShardScan,
-        out: &Publisher,
-    ) -> Result<Result<(), TargetError>, Failure> {
+    /// Makes one pass over a shard and publishes its candidates.
+    pub(crate) async fn publish_candidates(&self, scan: &mut ShardScan) -> Result<(), PassError> {
         let parts = &self.parts;
-        let scope = scan.report.scope.clone();
+        let (shard, scope) = (&scan.shard.clone(), scan.report.scope.clone());
         // Scans that follow changes skip subscribers: staleness is determined across full scans.
         let follows = scan.trigger.follows();
-        let (watch, scan_ref) = (scan.watch.clone(), scan.report.scan);
-        let policy = ScanPolicy::new(&parts.policy, parts.inventory.as_ref(), &scope, Some(&watch))?;
+        let (stored, scan_ref) = (scan.history.clone(), scan.report.scan);
+        let policy = ScanPolicy::new(&parts.policy, parts.inventory.as_ref(), &scope, Some(&stored))?;
         let reads = |topic: &LedgerCandidate| {
             let reads = policy.reads(topic, scan_ref, &parts.target, parts.clock.now_ms());
             Reads { subscribers: reads.subscribers && !follows, ..reads }
         };
-        scan.due = match parts.follow {
-            Some(every) => {
-                let until_ms = horizon_ms(self.now_ms(), every);
-                self.due.begin(shard, scan.report.scan.id, &scope, follows, until_ms).await?
-            }
-            None => None,
-        };
-        scan.page = 0;
-        let mut pages = Pages::default();
-        let history = History::leased(&watch, shard, &scope, !follows, scan.fence).await?;
+        if let Some(every) = parts.follow {
+            scan.due = self.due.begin(shard, scan_ref.id, &scope, follows, horizon_ms(self.now_ms(), every)).await?;
+        }
+        (scan.page, scan.pages) = (0, Pages::default());
+        let history = History::leased(&stored, shard, &scope, !follows, scan.fence).await?;
         // A pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
         let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
-        let (inventory, wakes) = (parts.inventory.as_ref(), Wakes::of_scan(Some(&watch)));
-        let loads = match Loads::begin(inventory, shard, wakes, &policy.effective, &context).await {
-            Ok(loads) => loads,
-            Err(e) => return Ok(Err(e)),
-        };
+        let (inventory, wakes) = (parts.inventory.as_ref(), Wakes::of_scan(Some(&stored)));
+        let loads = Loads::begin(inventory, shard, wakes, &policy.effective, &context).await?;
         let mut items = loads.scan(shard, &scope, &reads);
         let mut evaluator = Evaluator::new(inventory, &policy, loads, Some(history), Some(sightings));
         while let Some(item) = items.next().await {
             // A snapshot's items are always ready, and the lease is renewed only when this loop yields.
             tokio::task::coop::consume_budget().await;
-            let item = match item {
-                Ok(item) => item,
-                Err(_) if mutant!(IgnoreShardError) => break,
-                Err(e) => return Ok(Err(e)),
-            };
+            if item.is_err() && mutant!(IgnoreShardError) {
+                break;
+            }
             let ScanReport { topics, unknown, proposed, .. } = scan.report;
-            let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
-            let (candidate, decisions) = match evaluator.evaluate(item, &mut items, &mut scan.report, &context).await? {
-                Ok(Some(evaluated)) => evaluated,
-                Ok(None) => continue,
-                Err(e) => return Ok(Err(e)),
-            };
-            let (mut repeated, mut own_page) = (false, false);
-            match (&candidate, decisions.as_slice()) {
-                (Candidate::Ledger(topic), [decision]) => {
-                    repeated = scan
-                        .due
-                        .as_mut()
-                        .is_some_and(|due| due.record_topic(topic, decision, &policy.effective, &context));
-                    if let Some(reason) = decision.reasons.iter().find(|reason| reason.rule == UNKNOWN) {
-                        warn!(
-                            subject = topic.subject,
-                            why = reason.says,
-                            "keeping a topic because some of its metadata is unknown"
-                        );
-                    }
-                }
-                (Candidate::Subscriber(log), _) => {
-                    if let Some(watch) = evaluator.history.as_mut().and_then(History::current) {
-                        let marked = log
-                            .subscribers
-                            .iter()
-                            .zip(&decisions)
-                            .filter(|(_, decision)| decision.verdict == Verdict::Mark);
-                        marked.for_each(|(subscriber, _)| watch.set_marked(log, &subscriber.name));
-                    }
-                }
-                _ => {}
+            let context = Context { now_ms: self.now_ms(), ..context };
+            let evaluated = evaluator.evaluate(item?, &mut items, &mut scan.report, &context).await?;
+            let Some((candidate, decisions)) = evaluated else { continue };
+            parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
+            parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
+            if let (Candidate::Subscriber(log), Some(history)) = (&candidate, &mut evaluator.history) {
+                history.record_marks(log, &decisions);
             }
-            // Past `max_acts`, candidates are only counted, to keep queues bounded. The next scan finds them again.
-            if repeated {
+            if !self.propose(candidate, &decisions, &policy.effective, &context, scan).await? {
                 scan.report.proposed = proposed;
-            } else if let Some(action) =
-                decisions.iter().find(|decision| decision.verdict.acts()).filter(|_| scan.has_capacity(&parts.caps))
-            {
-                let trace = start_candidate_trace(candidate.subject(), candidate.kind(), scan, action);
-                if let Some(candidate) = prepare(candidate, &decisions, &policy.effective, &context) {
-                    own_page = needs_own_page(&candidate);
-                    self.publish_pages(shard, &mut pages, scan, own_page, out).await?;
-                    pages.push(candidate, &decisions, trace);
-                } else {
-                    warn!(subject = action.subject, "{TOO_LARGE}");
-                    (scan.report.proposed, scan.report.complete) = (proposed, false);
-                    scan.report.failed_shards.insert(action.subject.clone(), TOO_LARGE.to_owned());
-                }
             }
-            self.parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
-            self.parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
-            self.publish_pages(shard, &mut pages, scan, own_page, out).await?;
         }
         drop(items);
-        self.publish_pages(shard, &mut pages, scan, true, out).await?;
+        self.publish_pages(scan, true).await?;
         scan.summary = evaluator.finish().await?;
-        scan.summary.coverage.record_filters(&parts.inventory.matched_filters(&scope));
+        Ok(self.report_summary(scan).await?)
+    }
+
+    /// Adds a candidate with an action to its page. Returns false if its actions must not count as proposed.
+    async fn propose(
+        &self,
+        candidate: Candidate,
+        decisions: &[Decision],
+        policy: &Policy,
+        context: &Context<'_>,
+        scan: &mut ShardScan,
+    ) -> Result<bool, Failure> {
+        if let (Candidate::Ledger(topic), [decision]) = (&candidate, decisions) {
+            if let Some(Reason { says: why, .. }) = decision.reasons.iter().find(|reason| reason.rule == UNKNOWN) {
+                warn!(subject = topic.subject, why, "keeping a topic because some of its metadata is unknown");
+            }
+            if scan.due.as_mut().is_some_and(|due| due.record_topic(topic, decision, policy, context)) {
+                return Ok(false);
+            }
+        }
+        let action = decisions.iter().find(|decision| decision.verdict.acts());
+        // Past `max_acts`, candidates are only counted, to keep queues bounded. The next scan finds them again.
+        let Some(action) = action.filter(|_| scan.has_capacity(&self.parts.caps)) else { return Ok(true) };
+        let trace = start_candidate_trace(candidate.subject(), candidate.kind(), scan, action);
+        let Some(candidate) = prepare(candidate, decisions, policy, context) else {
+            warn!(subject = action.subject, "{TOO_LARGE}");
+            scan.report.complete = false;
+            scan.report.failed_shards.insert(action.subject.clone(), TOO_LARGE.to_owned());
+            return Ok(false);
+        };
+        let own_page = needs_own_page(&candidate);
+        self.publish_pages(scan, own_page).await?;
+        scan.pages.push(candidate, decisions, trace);
+        self.publish_pages(scan, own_page).await?;
+        Ok(true)
+    }
+
+    /// Reports the matched filters, the problems and the cleared marks of a finished pass.
+    async fn report_summary(&self, scan: &mut ShardScan) -> Result<(), Failure> {
+        scan.summary.coverage.record_filters(&self.parts.inventory.matched_filters(&scan.report.scope));
         for (part, problem) in std::mem::take(&mut scan.summary.problems) {
-            let part = part.unwrap_or_else(|| shard.to_owned());
+            let part = part.unwrap_or_else(|| scan.shard.clone());
             warn!(shard = part, problem, "a shard was not evaluated completely");
             scan.report.complete = false;
             scan.report.failed_shards.insert(part, problem);
         }
         for cleared in std::mem::take(&mut scan.summary.cleared) {
-            self.announce_cleared(&cleared, scan, out).await?;
+            self.announce_cleared(&cleared, scan).await?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Publishes a notice that a subscriber's mark was cleared.
-    async fn announce_cleared(&self, cleared: &ClearedMark, scan: &ShardScan, out: &Publisher) -> Result<(), Failure> {
-        let now_ms = self.now_ms();
-        let says = match cleared.gone {
+    async fn announce_cleared(&self, cleared: &ClearedMark, scan: &ShardScan) -> Result<(), Failure> {
+        let message = match cleared.gone {
             true => "the subscriber does not exist any more, or no rule applies to it",
             false => "the subscriber is active again, so the action is cancelled",
         };
-        info!(subject = cleared.subject, says, "cleared the mark of a subscriber");
+        info!(subject = cleared.subject, says = message, "cleared the mark of a subscriber");
         let notice = Notice {
             scan: scan.report.scan.id,
             target: self.parts.target.clone(),
             subject: cleared.subject.clone(),
             announced: Announced::Cleared,
-            says: says.to_owned(),
-            at_ms: now_ms,
+            says: message.to_owned(),
+            at_ms: self.now_ms(),
             not_before_ms: None,
             bytes: 0,
             trace_id: telemetry::trace_id(&Span::current()),
         };
         let id = event_id("notice", &[&notice.scan.to_string(), &notice.subject, notice.announced.name()]);
-        let trace = telemetry::trace_of(&Span::current());
-        let event = Event::new(id.to_string(), &self.source, &self.parts.target, timestamp(now_ms), trace, notice)?;
-        out.emit(&event).await.map(|_| ())
+        scan.publisher.emit(&self.new_event(id, notice)?).await.map(drop)
     }
 }
 

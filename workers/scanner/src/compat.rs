@@ -1,10 +1,15 @@
-//! Deprecated names of release 0.1.0.
+//! Released items that trimtab has renamed or no longer uses.
 
 use trimtab_events::{Scope, Trigger};
+use trimtab_policy::Policy;
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::scans::Gate;
+use trimtab_target_api::Inventory;
+use trimtab_target_api::ledger_table::LedgerTable;
 use uuid::Uuid;
 
+use crate::ledger_causes::record_ledger_causes_with;
 use crate::once::{RunResult, RunStatus, SingleRun};
 use crate::plan::PlanSummary;
 use crate::triggers::parse_scopes;
@@ -45,4 +50,15 @@ impl SingleRun {
     pub async fn ended(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
         self.wait_for_end(scan).await
     }
+}
+
+/// Records the topic and the cause of each ledger in `table` that a topic lists. Fails if namespaces cannot be listed.
+pub async fn record_ledger_causes(
+    inventory: &dyn Inventory,
+    policy: &Policy,
+    target: &str,
+    now_ms: i64,
+    table: &mut LedgerTable,
+) -> Result<(), Failure> {
+    record_ledger_causes_with(inventory, Wakes::of_scan(None), policy, target, now_ms, table).await
 }

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use tracing::{Span, info, warn};
+use tracing::{info, warn};
 use trimtab_bus::Lease;
 use trimtab_events::{Body, Event, ScanRef, ScanReport, ScanRequest, ScanShard, Trigger, event_id};
 use trimtab_policy::Coverage;
-use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::timers;
 use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_runtime::{telemetry, timers};
 use trimtab_state::scans::{LEADER_SILENCE_MS, Leader, Progress, SHARDS_PAGE};
 use trimtab_target_api::Class;
 use uuid::Uuid;
@@ -24,7 +23,7 @@ impl Scanner {
         &self,
         event: &Event,
         request: &ScanRequest,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<(), Failure> {
         if let Some(gate) = self.scans.gate(request.id).await? {
             return self.close_scan(gate.scan).await;
@@ -34,14 +33,14 @@ impl Scanner {
         if leader.as_ref().is_some_and(other) {
             // Retry soon: many short scans may be waiting.
             let why = format!("another scan of {} is running", self.parts.target);
-            return self.defer_event(event, OTHER_SCAN_DELAY, why, out).await;
+            return self.defer_event(event, OTHER_SCAN_DELAY, why, publisher).await;
         }
         let leads = leader.is_some_and(|leader| leader.scan.id == request.id && !leader.ended);
         let progress = self.scans.progress(request.id).await?;
         let checked = match progress.filter(|_| leads) {
-            None => self.lead_scan(request, out).await,
-            Some(progress) if progress.finished() => self.end_scan(request.id, out).await,
-            Some(_) => self.check_progress(request.id, out).await,
+            None => self.lead_scan(request, publisher).await,
+            Some(progress) if progress.finished() => self.end_scan(request.id, publisher).await,
+            Some(_) => self.check_progress(request.id, publisher).await,
         };
         match checked {
             // Another process has taken over the scan or ended it.
@@ -51,23 +50,21 @@ impl Scanner {
         if let Some(gate) = self.scans.gate(request.id).await? {
             return self.close_scan(gate.scan).await;
         }
-        self.defer_event(event, self.redelivery_delay(event), format!("scan {} is running", request.id), out).await
+        self.defer_event(event, self.redelivery_delay(event), format!("scan {} is running", request.id), publisher)
+            .await
     }
 
     /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones.
-    async fn lead_scan(&self, request: &ScanRequest, out: &Publisher) -> Result<(), Failure> {
-        let name = self.scan_lease_name();
-        let Some(mut lease) = self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await? else {
-            return Ok(());
-        };
+    async fn lead_scan(&self, request: &ScanRequest, publisher: &Publisher) -> Result<(), Failure> {
+        let Some(mut lease) = self.acquire_scan_lease().await? else { return Ok(()) };
         let led = self.start_or_resume_scan(&mut lease, request).await;
         // Release before publishing: the scanner that reads the last shard needs this lease to end the scan.
         self.release_lease(lease).await;
         let Some(progress) = led? else { return Ok(()) };
         if progress.finished() {
-            return self.end_scan(request.id, out).await;
+            return self.end_scan(request.id, publisher).await;
         }
-        self.publish_unread_shards(&progress, out).await
+        self.publish_unread_shards(&progress, publisher).await
     }
 
     /// Starts or resumes a scan under the scan lease. `None` if another scan is running, or another process started
@@ -112,7 +109,7 @@ impl Scanner {
     }
 
     /// Renews the leader's heartbeat, and republishes the unread shards if their events seem lost.
-    async fn check_progress(&self, scan: Uuid, out: &Publisher) -> Result<(), Failure> {
+    async fn check_progress(&self, scan: Uuid, publisher: &Publisher) -> Result<(), Failure> {
         let now = self.now_ms();
         self.scans.leads(&self.parts.target, scan, now).await?;
         let lost = self.scans.advance(scan, |progress| {
@@ -120,20 +117,20 @@ impl Scanner {
             (lost, lost.then(|| progress.clone()))
         });
         let Some(Some(progress)) = lost.await? else { return Ok(()) };
-        self.publish_unread_shards(&progress, out).await
+        self.publish_unread_shards(&progress, publisher).await
     }
 
     /// Publishes the unread shards. If the queue is full, possibly of requests that wait for this scan, reads one shard
     /// here so that the scan still advances.
-    async fn publish_unread_shards(&self, progress: &Progress, out: &Publisher) -> Result<(), Failure> {
+    async fn publish_unread_shards(&self, progress: &Progress, publisher: &Publisher) -> Result<(), Failure> {
         let shards = self.shard_events(progress, progress.missing()).await?;
-        match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&shards)).await {
+        match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), publisher.emit_all(&shards)).await {
             Ok(emitted) => emitted.map(drop),
             Err(_) => {
                 let Some(first) = shards.first() else { return Ok(()) };
                 let Body::ScanShard(shard_request) = first.body()? else { return Ok(()) };
                 warn!(shard = shard_request.shard, "the scanners' queue is full; reading this shard directly");
-                match self.handle_shard(first, &shard_request, out).await {
+                match self.handle_shard(first, &shard_request, publisher).await {
                     Err(Failure::Later { .. }) => Ok(()),
                     read => read,
                 }
@@ -150,20 +147,14 @@ impl Scanner {
             if page.0 != number {
                 page = (number, self.scans.shards(progress, number).await?);
             }
-            shards.extend(self.shard_event(progress, index, &page.1)?);
+            let Some(shard) = page.1.get(index as usize % SHARDS_PAGE) else { continue };
+            let scan = progress.report.scan;
+            let parts =
+                [&scan.id.to_string(), &index.to_string(), &scan.fence.to_string(), &progress.round.to_string()];
+            let body = ScanShard { scan, target: self.parts.target.clone(), shard: shard.clone(), index };
+            shards.push(self.new_event(event_id("shard", &parts.map(String::as_str)), body)?);
         }
         Ok(shards)
-    }
-
-    fn shard_event(&self, progress: &Progress, index: u32, page: &[String]) -> Result<Option<Event>, Failure> {
-        let Some(shard) = page.get(index as usize % SHARDS_PAGE) else { return Ok(None) };
-        let ScanRef { id, fence } = progress.report.scan;
-        let parts = [&id.to_string(), &index.to_string(), &fence.to_string(), &progress.round.to_string()];
-        let id = event_id("shard", &parts.map(String::as_str)).to_string();
-        let target = &self.parts.target;
-        let body = ScanShard { scan: progress.report.scan, target: target.clone(), shard: shard.clone(), index };
-        let trace = telemetry::trace_of(&Span::current());
-        Ok(Some(Event::new(id, &self.source, target, timestamp(self.now_ms()), trace, body)?))
     }
 }
 

@@ -30,13 +30,13 @@ impl Scanner {
         event: &Event,
         after: Duration,
         why: String,
-        out: &Publisher,
+        publisher: &Publisher,
     ) -> Result<(), Failure> {
         let now = self.now_ms();
         let age_ms = now.saturating_sub(event.time.as_millisecond());
         if age_ms > REPUBLISH_AGE_MS {
             let id = event_id("again", &[&event.id, &age_ms.to_string()]).to_string();
-            out.emit(&Event { id, time: timestamp(now), ..event.clone() }).await?;
+            publisher.emit(&Event { id, time: timestamp(now), ..event.clone() }).await?;
             return Ok(());
         }
         Err(Failure::Later { after, why })

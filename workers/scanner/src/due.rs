@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use trimtab_bus::{BusError, Expect, Store};
+use trimtab_bus::internal::signed;
+use trimtab_bus::{Expect, Store};
 use trimtab_events::{Decision, LedgerCandidate, Scope, key_of};
 use trimtab_policy::{Context, Policy};
+use trimtab_state::internal::documents::{Listing, put, put_if};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
@@ -57,6 +59,13 @@ impl ShardDocument {
     fn first_ms(&self) -> Option<i64> {
         let listed = self.due.first().map(|(at, _)| *at);
         listed.into_iter().chain(self.more_ms).min()
+    }
+
+    /// Replaces the due times of the topics in `names`.
+    fn replace_due_times(&mut self, names: &HashSet<String>, new: impl Iterator<Item = (i64, String)>) {
+        self.due.retain(|(_, name)| !names.contains(name));
+        let mut bytes = self.due.iter().map(|(_, name)| json_size(name)).sum();
+        new.for_each(|(at_ms, name)| self.add_due_time(at_ms, name, &mut bytes));
     }
 
     fn add_due_time(&mut self, at_ms: i64, name: String, bytes: &mut usize) {
@@ -110,18 +119,12 @@ impl DueIndex {
         }
     }
 
-    async fn write(&self, stored: &ShardDocument, expect: Expect) -> Result<(), BusError> {
-        let value = serde_json::to_vec(stored).unwrap_or_default();
-        self.store.put(BUCKET, &self.key(&stored.shard), &value, expect).await.map(|_| ())
-    }
-
     async fn update(&self, shard: &str, apply: impl Fn(&mut ShardDocument)) -> Result<(), Failure> {
         for _ in 0..100 {
             let (mut stored, expect) = self.read(shard).await?;
             apply(&mut stored);
-            match self.write(&stored, expect).await {
-                Err(BusError::Conflict { .. }) => {}
-                written => return Ok(written?),
+            if put_if(self.store.as_ref(), BUCKET, &self.key(shard), &stored, expect).await? {
+                return Ok(());
             }
         }
         Err(Failure::new(
@@ -132,24 +135,19 @@ impl DueIndex {
 
     /// The earliest due time of each shard that has one.
     pub(crate) async fn earliest(&self) -> Result<BTreeMap<String, i64>, Failure> {
-        let (mut all, mut after) = (BTreeMap::new(), None::<String>);
-        loop {
-            // Use small pages, because a document may be large.
-            let page = self.store.list(BUCKET, "due/", after.as_deref(), 32).await?;
-            let Some(last) = page.last() else { return Ok(all) };
-            after = Some(last.key.clone());
-            for document in &page {
-                match serde_json::from_slice::<ShardDocument>(&document.value) {
-                    Ok(stored) if stored.target == self.target => {
-                        if let Some(at) = stored.first_ms() {
-                            all.insert(stored.shard, at);
-                        }
-                    }
-                    Ok(_) => {}
-                    Err(e) => warn!(key = document.key, error = %e, "cannot decode the due times of a shard"),
+        let mut all = BTreeMap::new();
+        // Use small pages, because a document may be large.
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, "due/", 32);
+        while let Some(document) = listing.next().await? {
+            match serde_json::from_slice::<ShardDocument>(&document.value) {
+                Ok(stored) if stored.target == self.target => {
+                    all.extend(stored.first_ms().map(|at| (stored.shard, at)))
                 }
+                Ok(_) => {}
+                Err(e) => warn!(key = document.key, error = %e, "cannot decode the due times of a shard"),
             }
         }
+        Ok(all)
     }
 
     /// The earliest due time of a shard.
@@ -209,11 +207,7 @@ impl DueIndex {
             stored.failures = stored.failures.saturating_add(1);
             match &part {
                 Some(ScannedPart::Topics(names)) if !names.is_empty() => {
-                    stored.due.retain(|(_, name)| !names.contains(name));
-                    let mut bytes = stored.due.iter().map(|(_, name)| json_size(name)).sum();
-                    for name in names {
-                        stored.add_due_time(at_ms, name.clone(), &mut bytes);
-                    }
+                    stored.replace_due_times(names, names.iter().map(|name| (at_ms, name.clone())));
                 }
                 Some(_) => stored.more_ms = Some(at_ms),
                 None => {}
@@ -327,16 +321,12 @@ impl DueRecorder {
                 if expect == Expect::Absent && recorded.first_ms().is_none() && recorded.proposed.is_empty() {
                     return Ok(());
                 }
-                Ok(index.write(&recorded, Expect::Anything).await?)
+                put(index.store.as_ref(), BUCKET, &index.key(&recorded.shard), &recorded, Expect::Anything).await
             }
             ScannedPart::Topics(names) => {
                 index
                     .update(&recorded.shard, |stored| {
-                        stored.due.retain(|(_, name)| !names.contains(name));
-                        let mut bytes = stored.due.iter().map(|(_, name)| json_size(name)).sum();
-                        for (at_ms, name) in &recorded.due {
-                            stored.add_due_time(*at_ms, name.clone(), &mut bytes);
-                        }
+                        stored.replace_due_times(&names, recorded.due.iter().cloned());
                         stored.more_ms = stored.more_ms.into_iter().chain(recorded.more_ms).min();
                         stored.failures = 0;
                         if follows {
@@ -359,7 +349,7 @@ fn digest_of(decision: &Decision) -> String {
 
 /// The latest due time that a scan records. Two intervals ahead, so that one late or failed full scan leaves no gap.
 pub(crate) fn horizon_ms(now_ms: i64, every: Duration) -> i64 {
-    now_ms.saturating_add(i64::try_from(every.as_millis()).unwrap_or(i64::MAX).saturating_mul(2))
+    now_ms.saturating_add(signed(every.as_millis()).saturating_mul(2))
 }
 
 #[cfg(test)]

@@ -33,6 +33,16 @@ pub fn has_read_errors(report: &ScanReport, accounting: &Accounting) -> bool {
     !report.complete || report.unknown > others.map(|(_, entry)| entry.resources).sum()
 }
 
+/// Why a pass over a shard ended early.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PassError {
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    /// From the store, the bus or the scope.
+    #[error(transparent)]
+    Own(#[from] Failure),
+}
+
 /// The policy of one scan.
 pub(crate) struct ScanPolicy {
     /// The rules with the stored protections, the scope's exclusions and the target's aliases.
@@ -46,13 +56,13 @@ impl ScanPolicy {
         policy: &Policy,
         inventory: &dyn Inventory,
         scope: &Scope,
-        watch: Option<&ScanHistory>,
+        history: Option<&ScanHistory>,
     ) -> Result<ScanPolicy, Failure> {
         let policy = policy.with_aliases(inventory.aliases()).with_exclusions(&scope.exclude);
         let policy = policy.map_err(|e| Failure::new(Class::Invalid, e))?;
         Ok(ScanPolicy {
             configured: policy.with_stored(StoredProtections::default()),
-            effective: watch.map(|watch| policy.with_stored(watch.protections.clone())).unwrap_or(policy),
+            effective: history.map(|history| policy.with_stored(history.protections.clone())).unwrap_or(policy),
         })
     }
 
@@ -108,14 +118,14 @@ impl<'a> Evaluator<'a> {
         Evaluator { loads, inventory, policy, history, sightings, summary: Summary::default() }
     }
 
-    /// Adds an item to the report. Returns a candidate with its decisions. The inner error is from reading the target.
+    /// Adds an item to the report. Returns a candidate with its decisions.
     pub(crate) async fn evaluate(
         &mut self,
         item: Item,
         rest: &mut Items<'_>,
         report: &mut ScanReport,
         context: &Context<'_>,
-    ) -> Result<Result<Option<(Candidate, Vec<Decision>)>, TargetError>, Failure> {
+    ) -> Result<Option<(Candidate, Vec<Decision>)>, PassError> {
         let mut candidate = match item {
             Item::Candidate(candidate) => candidate,
             Item::Problem(problem) => {
@@ -123,7 +133,7 @@ impl<'a> Evaluator<'a> {
                 if let Some(history) = &mut self.history {
                     history.complete = false;
                 }
-                return Ok(Ok(None));
+                return Ok(None);
             }
             Item::Surveyed(survey) => {
                 if let Some(sightings) = self.sightings.take() {
@@ -131,24 +141,22 @@ impl<'a> Evaluator<'a> {
                 }
                 let problems = counts::add_survey(report, *survey, self.inventory.referenced_bytes()).into_iter();
                 self.summary.problems.extend(problems.map(|(part, why)| (Some(part), why)));
-                return Ok(Ok(None));
+                return Ok(None);
             }
         };
         self.add_history(&mut candidate, context).await?;
         let policy = &self.policy.effective;
         self.summary.coverage.record(&candidate, policy);
-        let mut decisions = decide_any(&candidate, policy, context);
-        let loadable = match rest.during(self.loads.review(&candidate, &mut decisions, context)).await {
-            Ok(loadable) => loadable,
-            Err(e) => return Ok(Err(e)),
-        };
+        let decided = rest.measurements.decision.take();
+        let mut decisions = decided.map_or_else(|| decide_any(&candidate, policy, context), |one| vec![one]);
+        let loadable = rest.during(self.loads.review(&candidate, &mut decisions, context)).await?;
         for decision in decisions.iter_mut().filter(|decision| decision.verdict.acts()) {
             if let Err(violation) = check_any(decision, &candidate, policy, context.now_ms).and(loadable.clone()) {
-                let says =
+                let message =
                     format!("kept, because the safety check refused the action: {violation}; report this as a bug");
-                self.summary.problems.push((Some(decision.subject.clone()), says.clone()));
+                self.summary.problems.push((Some(decision.subject.clone()), message.clone()));
                 (decision.verdict, decision.ledgers, decision.bytes) = (Verdict::Skip, Vec::new(), 0);
-                decision.reasons = vec![Reason { rule: "check".into(), says, inputs: Default::default() }];
+                decision.reasons = vec![Reason { rule: "check".into(), says: message, inputs: Default::default() }];
             }
         }
         account(&mut self.summary.accounting, &candidate, &decisions, policy, context);
@@ -156,7 +164,7 @@ impl<'a> Evaluator<'a> {
             std::mem::take(&mut rest.measurements).report(decision, &mut self.summary.accounting);
         }
         self.count(&candidate, &decisions, report);
-        Ok(Ok(Some((candidate, decisions))))
+        Ok(Some((candidate, decisions)))
     }
 
     async fn add_history(&mut self, candidate: &mut Candidate, context: &Context<'_>) -> Result<(), Failure> {
@@ -200,7 +208,7 @@ impl<'a> Evaluator<'a> {
     /// Saves the history. Call it only after the shard was read to its end.
     pub(crate) async fn finish(mut self) -> Result<Summary, Failure> {
         if let Some(mut history) = self.history {
-            self.summary.behind_ms = history.current().map_or(0, |watch| watch.behind_ms());
+            self.summary.behind_ms = history.current().map_or(0, |history| history.behind_ms());
             self.summary.cleared = history.finish().await?;
         }
         self.summary.problems.extend(self.loads.failure.map(|e| (None, format!("cannot read topic policies: {e}"))));

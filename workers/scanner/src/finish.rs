@@ -1,12 +1,10 @@
 //! Ends a scan: checks the safety limits, publishes the report and stores the gate that executors wait for.
 
-use tracing::{Span, warn};
+use tracing::warn;
 use trimtab_bus::Lease;
-use trimtab_events::{Event, NotEvaluated, ScanRef, ScanReport, Trigger, event_id};
+use trimtab_events::{NotEvaluated, ScanRef, ScanReport, Trigger, event_id};
 use trimtab_policy::Coverage;
-use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_runtime::{telemetry, timers};
 use trimtab_state::internal::scan_stop;
 use trimtab_state::scans::{Baseline, Gate, Leader, Progress, check_caps, check_clock_skew, check_shrink};
 use uuid::Uuid;
@@ -16,18 +14,14 @@ use crate::scanner::Scanner;
 
 impl Scanner {
     /// Ends a scan whose shards have all been merged, unless another process holds the scan lease.
-    pub(crate) async fn end_scan(&self, scan: Uuid, out: &Publisher) -> Result<(), Failure> {
-        let Some(mut lease) =
-            self.parts.store.acquire(&self.scan_lease_name(), &self.parts.instance, timers::lease()).await?
-        else {
-            return Ok(());
-        };
-        let ended = self.end_scan_under_lease(&mut lease, scan, out).await;
+    pub(crate) async fn end_scan(&self, scan: Uuid, publisher: &Publisher) -> Result<(), Failure> {
+        let Some(mut lease) = self.acquire_scan_lease().await? else { return Ok(()) };
+        let ended = self.end_scan_under_lease(&mut lease, scan, publisher).await;
         self.release_lease(lease).await;
         ended
     }
 
-    async fn end_scan_under_lease(&self, lease: &mut Lease, id: Uuid, out: &Publisher) -> Result<(), Failure> {
+    async fn end_scan_under_lease(&self, lease: &mut Lease, id: Uuid, publisher: &Publisher) -> Result<(), Failure> {
         // Do not overwrite an existing gate: an operator may have confirmed the scan since.
         if let Some(gate) = self.scans.gate(id).await? {
             return self.close_scan(gate.scan).await;
@@ -40,19 +34,8 @@ impl Scanner {
         let (scan, caps) = (ScanRef { id, fence: lease.fence }, &self.parts.caps);
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
         let stop = scan_stop(&progress).map(ToString::to_string);
-        let Progress {
-            trigger,
-            mut report,
-            user_topics,
-            newest_ms,
-            behind_ms,
-            more_failed,
-            coverage,
-            accounting,
-            side_effects,
-            ..
-        } = progress;
-        if let Some(coverage) = coverage {
+        let Progress { trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, accounting, .. } = progress;
+        if let Some(coverage) = progress.coverage {
             self.while_leading(lease, scan, self.report_unmatched(&coverage, &report)).await??;
         }
         let last = self.scans.last_topics(&self.parts.target, &report.scope).await?;
@@ -63,7 +46,7 @@ impl Scanner {
         }
         report.stopped = stop.or_else(|| check_clock_skew(newest_ms, behind_ms, report.ended_ms, caps));
         if report.stopped.is_none() {
-            let at_most = ScanReport { proposed: report.proposed.and(side_effects), ..report.clone() };
+            let at_most = ScanReport { proposed: report.proposed.and(progress.side_effects), ..report.clone() };
             report.stopped = self.check_limits(trigger, &at_most, user_topics, last).await?;
         }
         let gate = Gate {
@@ -80,11 +63,8 @@ impl Scanner {
             self.scans.set_summary(&report, accounting).await?;
         }
         // Publish the report before storing the gate: once the gate exists, a retry does not get this far.
-        let trace = telemetry::trace_of(&Span::current());
-        let event_id = event_id("report", &[&id.to_string()]).to_string();
-        let now = timestamp(self.now_ms());
-        let event = Event::new(event_id, &self.source, &self.parts.target, now, trace, report.clone())?;
-        let _ = self.while_leading(lease, scan, out.emit(&event)).await??;
+        let event = self.new_event(event_id("report", &[&id.to_string()]), report.clone())?;
+        let _ = self.while_leading(lease, scan, publisher.emit(&event)).await??;
         self.scans.finish(&gate, &report).await?;
         self.close_scan(scan).await?;
         let result = match (&report.stopped, report.complete) {
@@ -104,8 +84,8 @@ impl Scanner {
 
     /// Logs and stores a warning for each rule, protection or filter that matched nothing in any shard.
     async fn report_unmatched(&self, coverage: &Coverage, report: &ScanReport) -> Result<(), Failure> {
-        let watch = self.load_watch(report.scan).await?;
-        let policy = ScanPolicy::new(&self.parts.policy, self.parts.inventory.as_ref(), &report.scope, Some(&watch))?;
+        let history = self.load_history(report.scan).await?;
+        let policy = ScanPolicy::new(&self.parts.policy, self.parts.inventory.as_ref(), &report.scope, Some(&history))?;
         let warnings = coverage.warnings(&policy.effective, report);
         warnings.iter().for_each(|warning| warn!("{warning}"));
         self.scans.set_warnings(&self.parts.target, report.scan.id, warnings).await

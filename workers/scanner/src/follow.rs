@@ -5,12 +5,15 @@ mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
+use trimtab_bus::internal::signed;
 use trimtab_bus::{BusError, Lease, Store};
 use trimtab_events::{Proposed, Scope, Trigger};
 use trimtab_runtime::clock::Clock;
@@ -22,7 +25,7 @@ use trimtab_target_api::{Class, Inventory, TargetError};
 use uuid::Uuid;
 
 use self::pending::PendingScans;
-use self::watcher::{ReceivedChanges, WatchTask, collect_changes, lock};
+use self::watcher::{ReceivedChanges, collect_changes};
 use crate::due::DueIndex;
 use crate::triggers::Triggers;
 
@@ -65,7 +68,7 @@ pub struct Follower {
 
 /// The health of a [`Follower`], for health checks.
 #[derive(Clone, Default)]
-pub struct FollowState(Arc<Mutex<Option<String>>>);
+pub struct FollowState(Arc<std::sync::Mutex<Option<String>>>);
 
 impl FollowState {
     /// Checks that the follower is not failing to watch for changes.
@@ -73,11 +76,11 @@ impl FollowState {
     /// # Errors
     /// With the reason why changes cannot be watched.
     pub fn check(&self) -> Result<(), String> {
-        lock(&self.0).clone().map_or(Ok(()), Err)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone().map_or(Ok(()), Err)
     }
 
     fn set(&self, why: Option<String>) {
-        *lock(&self.0) = why;
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 }
 
@@ -90,11 +93,12 @@ struct RequestedScan {
 }
 
 /// The state of the follower that holds the lease.
+#[derive(Default)]
 struct LeaderState {
     received: Arc<Mutex<ReceivedChanges>>,
-    watch_task: Option<WatchTask>,
+    watch_task: Option<AbortOnDropHandle<()>>,
     /// The earliest time to set the watches again.
-    watch_at: Instant,
+    watch_at: Option<Instant>,
     due_topics: PendingScans,
     /// The earliest due time of each shard.
     earliest: BTreeMap<String, i64>,
@@ -181,18 +185,7 @@ impl Follower {
     }
 
     async fn run_intervals(&self) -> Infallible {
-        let mut leader = LeaderState {
-            received: Arc::default(),
-            watch_task: None,
-            watch_at: Instant::now(),
-            due_topics: PendingScans::default(),
-            earliest: BTreeMap::new(),
-            queued_due_ms: BTreeMap::new(),
-            requested: Vec::new(),
-            needs_full_scan: false,
-            last_full_scan: None,
-            reloaded: None,
-        };
+        let mut leader = LeaderState::default();
         loop {
             let started = Instant::now();
             if let Err(e) = self.run_interval(&mut leader).await {
@@ -215,7 +208,7 @@ impl Follower {
         }
         self.queue_due_topics(leader).await?;
         self.request_scans(leader).await?;
-        let oldest = [lock(&leader.received).pending.since, leader.due_topics.since].into_iter().flatten().min();
+        let oldest = [leader.received.lock().pending.since, leader.due_topics.since].into_iter().flatten().min();
         self.metrics.lag.set(oldest.map_or(0.0, |since| since.elapsed().as_secs_f64()), &[]);
         Ok(())
     }
@@ -223,7 +216,7 @@ impl Follower {
     /// Sets the watches if there are none, and replaces them if they have ended.
     async fn maintain_watches(&self, leader: &mut LeaderState) {
         let (missed, changes) = {
-            let mut received = lock(&leader.received);
+            let mut received = leader.received.lock();
             (received.missed.take(), std::mem::take(&mut received.changes))
         };
         self.metrics.changes.add(changes, &[]);
@@ -231,11 +224,11 @@ impl Follower {
             warn!(why, "changes may have been missed; setting new watches and requesting a full scan");
             leader.watch_task = None;
         }
-        if leader.watch_task.is_none() && Instant::now() >= leader.watch_at {
+        if leader.watch_task.is_none() && leader.watch_at.is_none_or(|at| Instant::now() >= at) {
             match self.parts.inventory.follow().await {
                 Ok(changes) => {
-                    leader.watch_task =
-                        Some(WatchTask(tokio::spawn(collect_changes(changes, leader.received.clone())).abort_handle()));
+                    let task = tokio::spawn(collect_changes(changes, leader.received.clone()));
+                    leader.watch_task = Some(AbortOnDropHandle::new(task));
                     // Only a full scan finds the changes from before the watches were set.
                     leader.needs_full_scan = true;
                     self.state.set(None);
@@ -248,7 +241,7 @@ impl Follower {
 
     fn report_watch_failure(&self, leader: &mut LeaderState, error: &TargetError) {
         if error.class() != Class::Transient {
-            leader.watch_at = Instant::now() + self.backoff();
+            leader.watch_at = Some(Instant::now() + self.backoff());
         }
         let why = format!("changes are found by full scans only: {error}");
         if self.state.check().as_ref().err() != Some(&why) {
@@ -308,7 +301,7 @@ impl Follower {
                     shard,
                     "a scan did not update the due times of this shard; check that all scanners run with --follow"
                 );
-                let wait = i64::try_from(self.backoff().as_millis()).unwrap_or(i64::MAX);
+                let wait = signed(self.backoff().as_millis());
                 earliest.insert(shard.to_owned(), self.parts.clock.now_ms().saturating_add(wait));
             }
             Some(at) => drop(earliest.insert(shard.to_owned(), at)),
@@ -324,13 +317,10 @@ impl Follower {
         for shard in due {
             let due_topics = self.due.due_topics(&shard, now_ms).await?;
             self.metrics.due.add(due_topics.topics.len() as u64, &[]);
-            match (due_topics.whole, due_topics.topics.is_empty()) {
-                (true, _) => leader.due_topics.add_shard(shard.clone()),
-                (false, true) => {}
-                (false, false) => {
-                    due_topics.topics.into_iter().for_each(|topic| leader.due_topics.add_topic(shard.clone(), topic))
-                }
+            if due_topics.whole {
+                leader.due_topics.add_shard(shard.clone());
             }
+            due_topics.topics.into_iter().for_each(|topic| leader.due_topics.add_topic(shard.clone(), topic));
             if let Some(at) = leader.earliest.remove(&shard) {
                 leader.queued_due_ms.insert(shard, at);
             }
@@ -341,13 +331,13 @@ impl Follower {
     /// Requests a full scan if one is needed, and otherwise scans of the pending resources.
     async fn request_scans(&self, leader: &mut LeaderState) -> Result<(), Failure> {
         // A full scan covers everything collected so far, but not later changes.
-        let all = lock(&leader.received).pending.all || leader.due_topics.all;
+        let all = leader.received.lock().pending.all || leader.due_topics.all;
         let catch_up = leader.needs_full_scan || all;
         let since = leader.last_full_scan.map(|at| at.elapsed());
         let is_scheduled = since.is_none_or(|since| since >= self.parts.every);
         let full_scan_running = leader.requested.iter().any(|requested| requested.shards.is_none());
         if !full_scan_running && (is_scheduled || catch_up && since.is_none_or(|since| since >= self.backoff())) {
-            lock(&leader.received).pending = PendingScans::default();
+            leader.received.lock().pending = PendingScans::default();
             // Stays set if the request fails.
             leader.needs_full_scan = true;
             let trigger = if catch_up { Trigger::CatchUp } else { Trigger::Timer };
@@ -364,7 +354,7 @@ impl Follower {
             return Ok(());
         }
         while leader.requested.len() < MAX_IN_FLIGHT {
-            let changed = lock(&leader.received).pending.take_batch();
+            let changed = leader.received.lock().pending.take_batch();
             let (batch, trigger) = match changed {
                 Some(batch) => (batch, Trigger::Change),
                 None => match leader.due_topics.take_batch() {
@@ -385,7 +375,7 @@ impl Follower {
                 Err(e) => {
                     match trigger {
                         Trigger::Due => leader.due_topics.put_back(batch),
-                        _ => lock(&leader.received).pending.put_back(batch),
+                        _ => leader.received.lock().pending.put_back(batch),
                     }
                     return Err(e);
                 }

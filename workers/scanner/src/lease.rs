@@ -67,8 +67,10 @@ impl Scanner {
         Ok(())
     }
 
-    pub(crate) fn scan_lease_name(&self) -> String {
-        format!("scan.{}", self.parts.target)
+    /// `None` if another process holds it.
+    pub(crate) async fn acquire_scan_lease(&self) -> Result<Option<Lease>, Failure> {
+        let name = format!("scan.{}", self.parts.target);
+        Ok(self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await?)
     }
 
     async fn renew_lease(&self, lease: &mut Lease) -> Result<(), Failure> {

@@ -16,17 +16,6 @@ use crate::evaluate::loads::{Loads, release, release_and_confirm};
 ///
 /// # Errors
 /// If the namespaces cannot be listed.
-pub async fn record_ledger_causes(
-    inventory: &dyn Inventory,
-    policy: &Policy,
-    target: &str,
-    now_ms: i64,
-    table: &mut LedgerTable,
-) -> Result<(), Failure> {
-    record_ledger_causes_with(inventory, Wakes::of_scan(None), policy, target, now_ms, table).await
-}
-
-/// As [`record_ledger_causes`], beside other processes that wake namespaces.
 pub async fn record_ledger_causes_with(
     inventory: &dyn Inventory,
     wakes: Wakes,
@@ -40,7 +29,7 @@ pub async fn record_ledger_causes_with(
     let context = Context { scan: ScanRef { id: Uuid::nil(), fence: 0 }, target, now_ms };
     let reads =
         |topic: &LedgerCandidate| Reads { subscribers: false, ..policy.reads(topic, context.scan, target, now_ms) };
-    let (mut doubtful_topics, mut example) = (0_u64, None);
+    let (mut unevaluated, mut example) = (0_u64, None);
     for shard in inventory.shards(&scope).await? {
         let read = async {
             let mut loads = Loads::begin(inventory, &shard, wakes.clone(), &policy.effective, &context).await?;
@@ -51,9 +40,9 @@ pub async fn record_ledger_causes_with(
                         let mut decisions = [decide(topic, &policy.effective, &context)];
                         // A plan reports a failed check.
                         let _ = items.during(loads.review(candidate, &mut decisions, &context)).await?;
-                        if let Some(doubt) = record_topic(topic, &decisions[0], &context, table) {
-                            doubtful_topics += 1;
-                            example.get_or_insert(doubt);
+                        if let Some(cause) = record_topic(topic, &decisions[0], &context, table) {
+                            unevaluated += 1;
+                            example.get_or_insert(cause);
                         }
                     }
                     Item::Candidate(_) | Item::Surveyed(_) => {}
@@ -69,7 +58,7 @@ pub async fn record_ledger_causes_with(
     }
     release_and_confirm(inventory, &wakes).await;
     if let Some(example) = example {
-        table.add_warning(format!("topics that were not evaluated: {doubtful_topics}, such as {example}"));
+        table.add_warning(format!("topics that were not evaluated: {unevaluated}, such as {example}"));
     }
     Ok(())
 }

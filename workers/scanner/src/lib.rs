@@ -13,6 +13,9 @@
 //!
 //! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
 //! topics need another scan. [`plan`] uses `evaluate.rs` without a bus, and `ledger_causes.rs` serves the disk report.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod candidates;
 mod compat;
@@ -34,6 +37,6 @@ mod shard;
 pub mod triggers;
 mod worker;
 
+pub use compat::record_ledger_causes;
 pub use evaluate::has_read_errors;
-pub use ledger_causes::record_ledger_causes;
 pub use scanner::{Scanner, ScannerParts};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use trimtab_bus::{Bus, Role};
-use trimtab_events::{Scope, Trigger};
+use trimtab_bus::{Bus, DeadLetter, Role};
+use trimtab_events::{Body, Event, Scope, Trigger};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
@@ -118,11 +118,7 @@ impl SingleRun {
             }
             let dead = self.poll_with_retries(|| async { Ok(self.bus.dead(1000).await?) }).await?;
             // Only the request matters: a dead-lettered shard is republished.
-            let is_request = |role: &str, event: &str| {
-                role == Role::Scanner.name() && event.contains("scan.request") && event.contains(&scan.to_string())
-            };
-            if let Some(dead_letter) = dead.iter().find(|dead_letter| is_request(&dead_letter.role, &dead_letter.event))
-            {
+            if let Some(dead_letter) = dead.iter().find(|dead_letter| is_request_of(scan, dead_letter)) {
                 return Err(Failure::new(Class::Refused, format!("the scan failed: {}", dead_letter.why)));
             }
             tokio::select! {
@@ -171,4 +167,9 @@ impl SingleRun {
             }
         }
     }
+}
+
+fn is_request_of(scan: Uuid, dead_letter: &DeadLetter) -> bool {
+    let body = || Event::from_bytes(dead_letter.event.as_bytes())?.body();
+    dead_letter.role == Role::Scanner.name() && matches!(body(), Ok(Body::ScanRequest(request)) if request.id == scan)
 }

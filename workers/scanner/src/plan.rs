@@ -1,7 +1,6 @@
 //! Makes a plan: reads the target, decides, and returns the items one by one. It needs no bus and executes nothing.
 
 mod backlogs;
-mod discards;
 mod limits;
 mod planner;
 mod spool;
@@ -17,18 +16,19 @@ use trimtab_events::{
     Accounting, Candidate, Decision, LedgerCandidate, PlanItem, PlanNotes, ScanRef, ScanReport, Scope, StorageTotals,
     Verdict,
 };
+use trimtab_policy::internal::describe_discards;
 use trimtab_policy::internal::load::advice::UNSECURED;
 use trimtab_policy::internal::load::is_held;
+#[doc(inline)]
+pub use trimtab_policy::internal::{Backlog, DISCARDS, Idle};
 use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
-use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::ScanHistory;
 use trimtab_state::cluster::SHARD_TRIES;
 use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{ALL_LEDGERS, Class, Inventory, Reads, TargetError};
 
-pub use self::backlogs::{Backlog, Backlogs, Idle, Largest};
-pub use self::discards::DISCARDS;
+pub use self::backlogs::{Backlogs, Largest};
 pub use self::limits::{exceeded_limit, stopped};
 pub use self::planner::Planner;
 pub use self::spool::Spool;
@@ -36,7 +36,7 @@ use self::storage::StorageCounter;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Planned;
 use crate::evaluate::loads::{Loads, release, release_and_confirm};
-use crate::evaluate::{Evaluator, History, ScanPolicy, Summary};
+use crate::evaluate::{Evaluator, History, PassError, ScanPolicy, Summary};
 
 /// The inputs of one plan.
 pub struct Planning<'a> {
@@ -90,7 +90,7 @@ impl Planning<'_> {
         scan: ScanRef,
         each: &mut dyn FnMut(PlanItem),
     ) -> Result<(PlanSummary, PlanNotes, Backlogs), TargetError> {
-        let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(watch, _)| watch));
+        let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(history, _)| history));
         let policy = policy.map_err(|e| TargetError::new(Class::Invalid, "reading the scope", e))?;
         let (mut coverage, mut accounting) = (Coverage::default(), Accounting::default());
         let (mut backlogs, mut storage) = (Backlogs::default(), StorageTotals::default());
@@ -99,7 +99,7 @@ impl Planning<'_> {
         let shards = self.inventory.shards(self.scope).await?;
         // A namespace can be sorted in memory. A snapshot, or the list of all ledgers, is one shard that is too large.
         let unsorted = shards.iter().any(|shard| shard.is_empty() || shard == ALL_LEDGERS);
-        let (wakes, mut notes) = (Wakes::of_scan(self.watch.map(|(watch, _)| watch)), PlanNotes::default());
+        let (wakes, mut notes) = (Wakes::of_scan(self.watch.map(|(history, _)| history)), PlanNotes::default());
         for shard in shards {
             let (mut items, mut tries) = (Vec::new(), 0);
             let before = planned.clone();
@@ -166,7 +166,7 @@ impl Planning<'_> {
             wanted.cursors |= topic.cursors.is_not_read() && is_held(topic, &policy.effective, &context);
             if self.explain { Reads { subscribers: wanted.subscribers, ..Reads::ALL } } else { wanted }
         };
-        let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, self.scope, record));
+        let history = self.watch.map(|(history, record)| History::on_demand(history, shard, self.scope, record));
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
         let loads = Loads::begin(self.inventory, shard, wakes.clone(), &policy.effective, &context).await?;
@@ -180,8 +180,7 @@ impl Planning<'_> {
             total: StorageTotals::default(),
         };
         while let Some(item) = items.next().await {
-            let evaluated =
-                evaluator.evaluate(item?, &mut items, &mut planned.report, &context).await.map_err(history_error)?;
+            let evaluated = evaluator.evaluate(item?, &mut items, &mut planned.report, &context).await;
             let Some((candidate, decisions)) = evaluated? else { continue };
             if let Candidate::Subscriber(log) = &candidate {
                 backlogs.add(log, &decisions, &policy.effective, &context);
@@ -193,7 +192,7 @@ impl Planning<'_> {
                 each(item);
             }
         }
-        let mut summary = evaluator.finish().await.map_err(history_error)?;
+        let mut summary = evaluator.finish().await.map_err(PassError::Own)?;
         planned.user_topics += summary.user_topics;
         for (part, problem) in std::mem::take(&mut summary.problems) {
             planned.add_problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
@@ -222,7 +221,7 @@ impl Planning<'_> {
             ledgers: decision.ledgers.clone(),
             bytes: decision.bytes,
             holder: decision.holder.clone(),
-            reasons: decision.reasons.iter().cloned().chain(discards::describe(candidate, &decision)).collect(),
+            reasons: decision.reasons.iter().cloned().chain(describe_discards(candidate, &decision)).collect(),
             decision: acts.then_some(decision),
         })
     }
@@ -237,17 +236,23 @@ pub fn group_of_item(item: &PlanItem) -> &str {
     }
 }
 
-fn history_error(failure: Failure) -> TargetError {
-    TargetError::new(Class::Invalid, "updating the scan history", failure)
+/// A plan has no bus, and has checked its scope, so its own errors are from the history.
+impl From<PassError> for TargetError {
+    fn from(error: PassError) -> TargetError {
+        match error {
+            PassError::Target(error) => error,
+            PassError::Own(failure) => TargetError::new(Class::Invalid, "updating the scan history", failure),
+        }
+    }
 }
 
 impl PlanSummary {
-    fn add_problem(&mut self, says: String) {
+    fn add_problem(&mut self, message: String) {
         self.report.complete = false;
         // `apply` must find a stop, however many problems precede it.
         let is_stop = |problem: &String| trimtab_events::internal::v1::ScanStop::parse(problem).is_some();
-        if self.problems.len() < MAX_PROBLEMS || (is_stop(&says) && !self.problems.iter().any(is_stop)) {
-            self.problems.push(says);
+        if self.problems.len() < MAX_PROBLEMS || (is_stop(&message) && !self.problems.iter().any(is_stop)) {
+            self.problems.push(message);
         }
     }
 }

@@ -1,14 +1,11 @@
 //! Collects candidates into pages that fit into an event, and publishes them to the deciders.
 
-use tracing::Span;
 use trimtab_events::{
-    Body, Candidate, Decision, Event, LedgerCandidate, MAX_EVENT_BYTES, OrphanCandidate, Page, SubscriberCandidate,
+    Body, Candidate, Decision, LedgerCandidate, MAX_EVENT_BYTES, OrphanCandidate, Page, Seen, SubscriberCandidate,
     Trace, Verdict, event_id,
 };
 use trimtab_policy::{Context, Policy, abridge, annotate, condense};
-use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
 use crate::scanner::Scanner;
@@ -61,122 +58,77 @@ impl Pages {
         let acts =
             decisions.iter().filter(|decision| decision.verdict.acts() && decision.verdict != Verdict::Mark).count()
                 as u64;
+        let entry = Entry { version: version_of(&candidate), bytes: candidate.about_bytes(), acts, trace };
         match candidate {
-            Candidate::Ledger(topic) => self.ledgers.push(topic.about_bytes(), *topic, acts, trace),
-            Candidate::Orphan(ledger) => self.orphans.push(ledger.about_bytes(), *ledger, acts, trace),
-            Candidate::Subscriber(log) => self.subscribers.push(log.about_bytes(), *log, acts, trace),
+            Candidate::Ledger(topic) => self.ledgers.push((*topic, entry)),
+            Candidate::Orphan(ledger) => self.orphans.push((*ledger, entry)),
+            Candidate::Subscriber(log) => self.subscribers.push((*log, entry)),
         }
-    }
-}
-
-/// A candidate type, with the names that go into a page's event id.
-trait Subject {
-    const KIND: &'static str;
-    fn subject(&self) -> &str;
-}
-
-impl Subject for LedgerCandidate {
-    const KIND: &'static str = "ledger";
-    fn subject(&self) -> &str {
-        &self.subject
-    }
-}
-
-impl Subject for SubscriberCandidate {
-    const KIND: &'static str = "subscriber";
-    fn subject(&self) -> &str {
-        &self.subject
-    }
-}
-
-impl Subject for OrphanCandidate {
-    const KIND: &'static str = "orphan";
-    fn subject(&self) -> &str {
-        &self.subject
     }
 }
 
 /// A page that is being filled.
-struct PendingPage<C> {
-    candidates: Vec<C>,
-    traces: Vec<String>,
-    /// The number of actions that the candidates propose, without marks.
-    acts: u64,
+type PendingPage<C> = Vec<(C, Entry)>;
+
+/// What a page needs to know about a candidate of any kind.
+struct Entry {
+    version: String,
     bytes: usize,
+    /// The number of proposed actions, without marks.
+    acts: u64,
+    trace: Trace,
 }
 
-impl<C> Default for PendingPage<C> {
-    fn default() -> Self {
-        PendingPage { candidates: Vec::new(), traces: Vec::new(), acts: 0, bytes: 0 }
-    }
+/// A candidate's part of its page's event id.
+fn version_of(candidate: &Candidate) -> String {
+    let zxid = |seen: Seen| seen.modified_zxid.to_string();
+    let zxids = match candidate {
+        Candidate::Ledger(topic) => vec![zxid(topic.seen)],
+        Candidate::Orphan(ledger) => vec![zxid(ledger.seen)],
+        Candidate::Subscriber(log) => log.subscribers.iter().map(|one| zxid(one.seen)).collect(),
+    };
+    format!("{}@{}", candidate.subject(), zxids.join(","))
 }
 
-impl<C> PendingPage<C> {
-    fn push(&mut self, bytes: usize, candidate: C, acts: u64, trace: Trace) {
-        self.acts += acts;
-        self.bytes += bytes;
-        self.candidates.push(candidate);
-        self.traces.push(trace.parent.unwrap_or_default());
-    }
-
-    fn is_ready(&self, flush: bool) -> bool {
-        self.candidates.len() >= PAGE_CANDIDATES || self.bytes >= PAGE_BYTES || (flush && !self.candidates.is_empty())
-    }
+/// Takes a page that is full or, with `flush`, not empty.
+fn take_if_ready<C>(page: &mut PendingPage<C>, flush: bool) -> Option<PendingPage<C>> {
+    let bytes: usize = page.iter().map(|(_, entry)| entry.bytes).sum();
+    (page.len() >= PAGE_CANDIDATES || bytes >= PAGE_BYTES || (flush && !page.is_empty())).then(|| std::mem::take(page))
 }
 
 impl Scanner {
     /// Publishes the pages that are full. With `flush`, publishes partly filled pages too.
-    pub(crate) async fn publish_pages(
-        &self,
-        shard: &str,
-        pages: &mut Pages,
-        scan: &mut ShardScan,
-        flush: bool,
-        out: &Publisher,
-    ) -> Result<(), Failure> {
-        if pages.ledgers.is_ready(flush) {
-            let version = |topic: &LedgerCandidate| topic.seen.modified_zxid.to_string();
-            self.publish_page(shard, std::mem::take(&mut pages.ledgers), &version, scan, out).await?;
+    pub(crate) async fn publish_pages(&self, scan: &mut ShardScan, flush: bool) -> Result<(), Failure> {
+        if let Some(page) = take_if_ready(&mut scan.pages.ledgers, flush) {
+            self.publish_page("ledger", page, scan).await?;
         }
-        if pages.subscribers.is_ready(flush) {
-            let version = |log: &SubscriberCandidate| {
-                log.subscribers.iter().map(|s| s.seen.modified_zxid.to_string()).collect::<Vec<_>>().join(",")
-            };
-            self.publish_page(shard, std::mem::take(&mut pages.subscribers), &version, scan, out).await?;
+        if let Some(page) = take_if_ready(&mut scan.pages.subscribers, flush) {
+            self.publish_page("subscriber", page, scan).await?;
         }
-        if pages.orphans.is_ready(flush) {
-            let version = |ledger: &OrphanCandidate| ledger.seen.modified_zxid.to_string();
-            self.publish_page(shard, std::mem::take(&mut pages.orphans), &version, scan, out).await?;
+        if let Some(page) = take_if_ready(&mut scan.pages.orphans, flush) {
+            self.publish_page("orphan", page, scan).await?;
         }
         Ok(())
     }
 
-    async fn publish_page<C: Subject>(
-        &self,
-        shard: &str,
-        page: PendingPage<C>,
-        version: &(dyn Fn(&C) -> String + Sync),
-        scan: &mut ShardScan,
-        out: &Publisher,
-    ) -> Result<(), Failure>
+    async fn publish_page<C>(&self, kind: &str, page: PendingPage<C>, scan: &mut ShardScan) -> Result<(), Failure>
     where
         Body: From<Page<C>>,
     {
-        let PendingPage { candidates, traces, acts, .. } = page;
-        if !self.reserve_actions(acts, scan).await? {
+        let (candidates, entries): (Vec<C>, Vec<Entry>) = page.into_iter().unzip();
+        if !self.reserve_actions(entries.iter().map(|entry| entry.acts).sum(), scan).await? {
             return Ok(());
         }
         let count = candidates.len() as u64;
         let scan_ref = scan.report.scan;
         // The id includes the scan, so that a later scan's page is not dropped as a duplicate. It also includes the
         // contents, because a second pass over a shard may put its topics on other pages.
-        let contents: Vec<String> = candidates.iter().map(|c| format!("{}@{}", c.subject(), version(c))).collect();
-        let id = event_id("page", &[&self.parts.target, &scan_ref.id.to_string(), C::KIND, &contents.join("\n")]);
-        let body = Page { scan: scan_ref, shard: shard.to_owned(), page: scan.page, candidates, traces };
-        let trace = telemetry::trace_of(&Span::current());
-        let now = timestamp(self.now_ms());
-        let event = Event::new(id.to_string(), &self.source, &self.parts.target, now, trace, body)?;
-        let _ = out.emit(&event).await?;
+        let contents: Vec<&str> = entries.iter().map(|entry| entry.version.as_str()).collect();
+        let id = event_id("page", &[&self.parts.target, &scan_ref.id.to_string(), kind, &contents.join("\n")]);
+        let traces = entries.into_iter().map(|entry| entry.trace.parent.unwrap_or_default()).collect();
+        let body = Page { scan: scan_ref, shard: scan.shard.clone(), page: scan.page, candidates, traces };
+        let event = self.new_event(id, body)?;
+        scan.publisher.emit(&event).await?;
         scan.page += 1;
         scan.report.candidates += count;
         self.parts.metrics.candidates.add(count, &[]);

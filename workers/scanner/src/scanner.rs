@@ -1,13 +1,15 @@
 //! The scanner's dependencies and shared state.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use trimtab_bus::Store;
-use trimtab_events::ScanRef;
+use trimtab_events::{Body, Event, ScanRef};
 use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, source};
 use trimtab_state::activity::{Activity, ScanHistory};
 use trimtab_state::caps::Caps;
@@ -50,9 +52,9 @@ pub struct Scanner {
     pub(crate) parts: ScannerParts,
     pub(crate) scans: Scans,
     pub(crate) due: DueIndex,
-    pub(crate) source: String,
+    source: String,
     /// The subscriber history and protections, cached for the current scan.
-    pub(crate) watch: tokio::sync::Mutex<Option<(ScanRef, Arc<ScanHistory>)>>,
+    pub(crate) history: tokio::sync::Mutex<Option<(ScanRef, Arc<ScanHistory>)>>,
     /// The current scan, and the inventory's operation count when it was last added to a report.
     pub(crate) operation_count: Mutex<(Uuid, u64)>,
 }
@@ -61,26 +63,32 @@ impl Scanner {
     /// Creates a scanner.
     pub fn new(parts: ScannerParts) -> Scanner {
         let source = source("scanner", &parts.instance);
-        let (operation_count, watch) = (Mutex::new((Uuid::nil(), 0)), tokio::sync::Mutex::default());
+        let (operation_count, history) = (Mutex::new((Uuid::nil(), 0)), tokio::sync::Mutex::default());
         let due = DueIndex::new(parts.store.clone(), &parts.target);
-        Scanner { scans: Scans::new(parts.store.clone()), due, source, watch, operation_count, parts }
+        Scanner { scans: Scans::new(parts.store.clone()), due, source, history, operation_count, parts }
     }
 
     pub(crate) fn now_ms(&self) -> i64 {
         self.parts.clock.now_ms()
     }
 
+    /// An event of this scanner, in the current trace.
+    pub(crate) fn new_event(&self, id: Uuid, body: impl Into<Body>) -> Result<Event, Failure> {
+        let trace = telemetry::trace_of(&tracing::Span::current());
+        Ok(Event::new(id.to_string(), &self.source, &self.parts.target, self.parts.clock.now(), trace, body)?)
+    }
+
     /// The subscriber history and protections, loaded once for all shards of a scan.
-    pub(crate) async fn load_watch(&self, scan: ScanRef) -> Result<Arc<ScanHistory>, Failure> {
-        let mut cached = self.watch.lock().await;
-        if let Some((of, watch)) = &*cached
+    pub(crate) async fn load_history(&self, scan: ScanRef) -> Result<Arc<ScanHistory>, Failure> {
+        let mut cached = self.history.lock().await;
+        if let Some((of, history)) = &*cached
             && *of == scan
         {
-            return Ok(watch.clone());
+            return Ok(history.clone());
         }
-        let watch = Activity::new(self.parts.store.clone(), &self.parts.cluster).begin().await?;
-        let watch = Arc::new(watch);
-        *cached = Some((scan, watch.clone()));
-        Ok(watch)
+        let history = Activity::new(self.parts.store.clone(), &self.parts.cluster).begin().await?;
+        let history = Arc::new(history);
+        *cached = Some((scan, history.clone()));
+        Ok(history)
     }
 }

@@ -1,6 +1,6 @@
 //! Handles a shard event: takes the shard's lease, reads it with retries and merges its totals into the scan.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
@@ -17,7 +17,8 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use crate::due::DueRecorder;
-use crate::evaluate::{Summary, loads};
+use crate::evaluate::{PassError, Summary, loads};
+use crate::publish::Pages;
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
 
 enum ShardStart {
@@ -30,6 +31,8 @@ enum ShardStart {
 
 /// The state of a shard while it is read.
 pub(crate) struct ShardScan {
+    pub(crate) shard: String,
+    pub(crate) publisher: Publisher,
     /// The fencing token of the shard's lease.
     pub(crate) fence: u64,
     pub(crate) trigger: Trigger,
@@ -44,7 +47,8 @@ pub(crate) struct ShardScan {
     /// `max_acts` is reached, so no more candidates are published.
     pub(crate) full: bool,
     pub(crate) page: u32,
-    pub(crate) watch: Arc<ScanHistory>,
+    pub(crate) pages: Pages,
+    pub(crate) history: Arc<ScanHistory>,
     pub(crate) summary: Summary,
     /// The due times found in this shard.
     pub(crate) due: Option<DueRecorder>,
@@ -62,32 +66,32 @@ impl Scanner {
     pub(crate) async fn handle_shard(
         &self,
         event: &Event,
-        shard_request: &ScanShard,
-        out: &Publisher,
+        request: &ScanShard,
+        publisher: &Publisher,
     ) -> Result<(), Failure> {
         let parts = &self.parts;
         // The lease is not per scan: two scans must not read a shard concurrently, because they write the same history.
-        let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &shard_request.shard));
+        let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &request.shard));
         let Some(mut lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
-            let why = format!("shard {} is being read", shard_request.shard);
-            return self.defer_event(event, self.redelivery_delay(event), why, out).await;
+            let why = format!("shard {} is being read", request.shard);
+            return self.defer_event(event, self.redelivery_delay(event), why, publisher).await;
         };
-        let mut scan = match self.start_shard(shard_request, lease.fence).await {
+        let mut scan = match self.start_shard(request, lease.fence, publisher).await {
             Ok(ShardStart::Read(scan)) => *scan,
             Ok(ShardStart::Done { finished }) => {
                 self.release_lease(lease).await;
                 // The scanner that read the last shard may have crashed before it ended the scan.
-                return if finished { self.end_scan(shard_request.scan.id, out).await } else { Ok(()) };
+                return if finished { self.end_scan(request.scan.id, publisher).await } else { Ok(()) };
             }
             Err(e) => {
                 self.release_lease(lease).await;
                 return Err(e);
             }
         };
-        let read = self.read_and_merge(shard_request, &mut lease, &mut scan, out).await;
+        let read = self.read_and_merge(&mut lease, &mut scan).await;
         self.release_lease(lease).await;
         if let Err(Failure::Failed { class: Class::Gone, why }) = &read {
-            info!(shard = shard_request.shard, why, "discarding the results of a shard");
+            info!(shard = request.shard, why, "discarding the results of a shard");
         }
         let (merged, progress) = read?;
         match merged {
@@ -95,7 +99,7 @@ impl Scanner {
             MergeResult::Outdated => return Ok(()),
             MergeResult::In(Some(next)) => {
                 let events = self.shard_events(&progress, next.collect()).await?;
-                match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&events)).await {
+                match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), publisher.emit_all(&events)).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(e)) => warn!(error = %e, "cannot publish the next shards; they will be published later"),
                     Err(_) => warn!("the scanners' queue is full; the next shards will be published later"),
@@ -105,42 +109,45 @@ impl Scanner {
         if !progress.finished() {
             return Ok(());
         }
-        loads::release_and_confirm(parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.watch))).await;
-        self.end_scan(shard_request.scan.id, out).await
+        loads::release_and_confirm(parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.history))).await;
+        self.end_scan(request.scan.id, publisher).await
     }
 
     /// Checks that the shard belongs to the running scan and is still unread, and prepares to read it.
-    async fn start_shard(&self, shard_request: &ScanShard, fence: u64) -> Result<ShardStart, Failure> {
-        let ScanRef { id, .. } = shard_request.scan;
+    async fn start_shard(&self, request: &ScanShard, fence: u64, publisher: &Publisher) -> Result<ShardStart, Failure> {
+        let ScanRef { id, .. } = request.scan;
         let gone = |why: &str| Failure::new(Class::Gone, format!("scan {id} {why}"));
         let progress = self.scans.progress(id).await?.ok_or_else(|| gone("has ended"))?;
-        if progress.is_done(shard_request.index) {
+        if progress.is_done(request.index) {
             return Ok(ShardStart::Done { finished: progress.finished() });
         }
-        if progress.report.scan != shard_request.scan {
+        if progress.report.scan != request.scan {
             return Err(gone("has a new leader, which has republished the unread shards"));
         }
         // Shard events are unsigned. A forged one must not pass off another shard, or a part of one, as this shard.
-        let page = self.scans.shards(&progress, shard_request.index as usize / SHARDS_PAGE).await?;
-        if page.get(shard_request.index as usize % SHARDS_PAGE) != Some(&shard_request.shard) {
-            let why = format!("scan {id} has no shard {:?} at position {}", shard_request.shard, shard_request.index);
+        let page = self.scans.shards(&progress, request.index as usize / SHARDS_PAGE).await?;
+        if page.get(request.index as usize % SHARDS_PAGE) != Some(&request.shard) {
+            let why = format!("scan {id} has no shard {:?} at position {}", request.shard, request.index);
             return Err(Failure::new(Class::Invalid, why));
         }
         if !self.scans.leads(&self.parts.target, id, self.now_ms()).await? {
             return Err(gone("has ended or was superseded by another scan"));
         }
         self.begin_counting(id);
-        let other_actions = progress.actions_excluding(shard_request.index);
+        let other_actions = progress.actions_excluding(request.index);
         Ok(ShardStart::Read(Box::new(ShardScan {
+            shard: request.shard.clone(),
+            publisher: publisher.clone(),
             fence,
-            report: ScanReport::begun(shard_request.scan, &self.parts.target, &progress.report.scope, self.now_ms()),
+            report: ScanReport::begun(request.scan, &self.parts.target, &progress.report.scope, self.now_ms()),
             trigger: progress.trigger,
-            index: shard_request.index,
+            index: request.index,
             other_actions,
             emitted: 0,
             full: false,
             page: 0,
-            watch: self.load_watch(shard_request.scan).await?,
+            pages: Pages::default(),
+            history: self.load_history(request.scan).await?,
             summary: Summary::default(),
             due: None,
         })))
@@ -148,17 +155,15 @@ impl Scanner {
 
     async fn read_and_merge(
         &self,
-        shard_request: &ScanShard,
         lease: &mut Lease,
         scan: &mut ShardScan,
-        out: &Publisher,
     ) -> Result<(MergeResult, Progress), Failure> {
-        let id = shard_request.scan.id;
-        match self.while_reading(lease, id, self.read_with_retries(shard_request, scan, out)).await {
+        let id = scan.report.scan.id;
+        match self.while_reading(lease, id, self.read_with_retries(scan)).await {
             Err(Failure::Failed { class, why }) if !matches!(class, Class::Transient | Class::Gone) => {
                 scan.report =
-                    ScanReport::begun(shard_request.scan, &self.parts.target, &scan.report.scope, self.now_ms());
-                self.record_unreadable(&shard_request.shard, why, scan).await?;
+                    ScanReport::begun(scan.report.scan, &self.parts.target, &scan.report.scope, self.now_ms());
+                self.record_unreadable(why, scan).await?;
             }
             read => read?,
         }
@@ -170,8 +175,8 @@ impl Scanner {
         let Summary { user_topics, newest_ms, behind_ms, .. } = scan.summary;
         let part = ShardResult { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
         let now = self.now_ms();
-        let merged = self.scans.advance(shard_request.scan.id, |progress| {
-            let merged = progress.merge(shard_request.index, &part, now);
+        let merged = self.scans.advance(id, |progress| {
+            let merged = progress.merge(scan.index, &part, now);
             progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
             let is_new = matches!(merged, MergeResult::In(_));
             if is_new {
@@ -180,13 +185,13 @@ impl Scanner {
             }
             (is_new, (merged, progress.clone()))
         });
-        let gone = || Failure::new(Class::Gone, format!("scan {} has ended", shard_request.scan.id));
+        let gone = || Failure::new(Class::Gone, format!("scan {id} has ended"));
         merged.await?.ok_or_else(gone)
     }
 
     /// Starts counting metadata operations for a scan, unless they are being counted for it already.
     pub(crate) fn begin_counting(&self, scan: Uuid) {
-        let mut operation_count = self.operation_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operation_count = self.operation_count.lock();
         if operation_count.0 != scan {
             *operation_count = (scan, self.parts.inventory.operations());
         }
@@ -194,7 +199,7 @@ impl Scanner {
 
     /// The metadata operations since the last call. Includes some operations of shards that are read concurrently.
     fn count_operations(&self) -> u64 {
-        let mut operation_count = self.operation_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut operation_count = self.operation_count.lock();
         let operations = self.parts.inventory.operations();
         let since = operations.saturating_sub(operation_count.1);
         operation_count.1 = operations;
@@ -203,37 +208,35 @@ impl Scanner {
     }
 
     /// Reads a shard and retries transient errors. An unreadable shard is reported, and the scan continues.
-    async fn read_with_retries(
-        &self,
-        shard_request: &ScanShard,
-        scan: &mut ShardScan,
-        out: &Publisher,
-    ) -> Result<(), Failure> {
-        let shard = &shard_request.shard;
+    async fn read_with_retries(&self, scan: &mut ShardScan) -> Result<(), Failure> {
         let before = scan.report.clone();
         for tries in 1.. {
-            let read = self.publish_candidates(shard, scan, out).await;
-            loads::release(self.parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.watch))).await;
-            let Err(e) = read? else { return Ok(()) };
+            let read = self.publish_candidates(scan).await;
+            loads::release(self.parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.history))).await;
+            let e = match read {
+                Ok(()) => break,
+                Err(PassError::Own(failure)) => return Err(failure),
+                Err(PassError::Target(e)) => e,
+            };
             // Discard the totals of the failed pass. A retry reads the shard from the start.
             (scan.report, scan.emitted) = (before.clone(), 0);
             if e.class() != Class::Transient || tries == SHARD_TRIES {
-                return self.record_unreadable(shard, e.to_string(), scan).await;
+                return self.record_unreadable(e.to_string(), scan).await;
             }
-            warn!(shard, error = %e, "cannot read a shard; retrying");
+            warn!(shard = scan.shard, error = %e, "cannot read a shard; retrying");
             tokio::time::sleep(Duration::from_secs(tries)).await;
         }
         Ok(())
     }
 
     /// Records a shard as unreadable, which makes the scan incomplete.
-    async fn record_unreadable(&self, shard: &str, why: String, scan: &mut ShardScan) -> Result<(), Failure> {
-        warn!(shard, error = why, "cannot read a shard; the scan will be incomplete");
+    async fn record_unreadable(&self, why: String, scan: &mut ShardScan) -> Result<(), Failure> {
+        warn!(shard = scan.shard, error = why, "cannot read a shard; the scan will be incomplete");
         scan.report.complete = false;
-        scan.report.failed_shards.insert(shard.to_owned(), why);
+        scan.report.failed_shards.insert(scan.shard.clone(), why);
         scan.due = None;
         if self.parts.follow.is_some() {
-            self.due.record_failure(shard, &scan.report.scope, self.now_ms()).await?;
+            self.due.record_failure(&scan.shard, &scan.report.scope, self.now_ms()).await?;
         }
         Ok(())
     }

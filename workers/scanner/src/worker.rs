@@ -20,7 +20,12 @@ impl Worker for Scanner {
         Duration::from_secs(1)
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(
+        &'a self,
+        event: &'a Event,
+        body: Body,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             if event.target != self.parts.target {
                 let why = format!(
@@ -32,13 +37,13 @@ impl Worker for Scanner {
             }
             match body {
                 Body::ScanRequest(request) => {
-                    let handled = self.handle_request(event, &request, out).await;
+                    let handled = self.handle_request(event, &request, publisher).await;
                     if matches!(handled, Err(Failure::Failed { .. })) {
                         self.parts.metrics.scans.add(1, &["failed"]);
                     }
                     handled
                 }
-                Body::ScanShard(shard) => self.handle_shard(event, &shard, out).await,
+                Body::ScanShard(shard) => self.handle_shard(event, &shard, publisher).await,
                 _ => Err(Failure::new(Class::Invalid, "a scanner accepts only scan requests and shards")),
             }
         }

@@ -2,7 +2,7 @@
 
 use tokio::task::JoinHandle;
 use trimtab_events::names::group_of;
-use trimtab_events::{Scope, SubscriberCandidate};
+use trimtab_events::{Decision, Scope, SubscriberCandidate, Verdict};
 use trimtab_target_api::Class;
 
 use trimtab_runtime::worker::Failure;
@@ -11,7 +11,7 @@ use trimtab_state::internal::with_scope;
 
 /// A live shard has one history. A snapshot is a single unnamed shard, with one history per namespace or region.
 pub(crate) struct History<'a> {
-    watch: &'a ScanHistory,
+    stored: &'a ScanHistory,
     shard: &'a str,
     scope: &'a Scope,
     record: bool,
@@ -25,45 +25,52 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Opens the history at the first subscriber. With `record`, saves what the scan sees.
-    pub(crate) fn on_demand(watch: &'a ScanHistory, shard: &'a str, scope: &'a Scope, record: bool) -> History<'a> {
-        History { watch, shard, scope, record, open: None, complete: true, writing: None }
+    pub(crate) fn on_demand(stored: &'a ScanHistory, shard: &'a str, scope: &'a Scope, record: bool) -> History<'a> {
+        History { stored, shard, scope, record, open: None, complete: true, writing: None }
     }
 
     /// Opens the history now, under a lease, so that the marks of a shard without subscribers are cleared too.
     pub(crate) async fn leased(
-        watch: &'a ScanHistory,
+        stored: &'a ScanHistory,
         shard: &'a str,
         scope: &'a Scope,
         record: bool,
         fence: u64,
     ) -> Result<History<'a>, Failure> {
-        let open = Some((shard.to_owned(), with_scope(watch.shard(shard, record).await?, scope).with_fence(fence)));
-        Ok(History { open, ..History::on_demand(watch, shard, scope, record) })
+        let open = Some((shard.to_owned(), with_scope(stored.shard(shard, record).await?, scope).with_fence(fence)));
+        Ok(History { open, ..History::on_demand(stored, shard, scope, record) })
     }
 
     pub(crate) fn current(&mut self) -> Option<&mut ShardHistory> {
-        self.open.as_mut().map(|(_, watch)| watch)
+        self.open.as_mut().map(|(_, stored)| stored)
     }
 
     pub(super) async fn observe_log(&mut self, log: &mut SubscriberCandidate, now_ms: i64) -> Result<(), Failure> {
         let group = if self.shard.is_empty() { group_of(&log.subject) } else { self.shard };
         if self.open.as_ref().is_none_or(|(open, _)| open != group) {
             self.wait_for_write().await?;
-            let next = (group.to_owned(), with_scope(self.watch.shard(group, self.record).await?, self.scope));
+            let next = (group.to_owned(), with_scope(self.stored.shard(group, self.record).await?, self.scope));
             if let Some((_, previous)) = self.open.replace(next) {
                 self.writing = Some(tokio::spawn(previous.finish(std::mem::replace(&mut self.complete, true))));
             }
         }
-        let Some(watch) = self.current() else { return Ok(()) };
-        watch.inherit(group_of(&log.subject)).await?;
-        watch.observe(log, now_ms).await
+        let Some(stored) = self.current() else { return Ok(()) };
+        stored.inherit(group_of(&log.subject)).await?;
+        stored.observe(log, now_ms).await
+    }
+
+    /// Records which subscribers of the log that was observed last are being marked.
+    pub(crate) fn record_marks(&mut self, log: &SubscriberCandidate, decisions: &[Decision]) {
+        let Some(history) = self.current() else { return };
+        let marked = log.subscribers.iter().zip(decisions).filter(|(_, decision)| decision.verdict == Verdict::Mark);
+        marked.for_each(|(subscriber, _)| history.set_marked(log, &subscriber.name));
     }
 
     /// Saves the history. Returns the marks that were cleared in the last group.
     pub(super) async fn finish(mut self) -> Result<Vec<ClearedMark>, Failure> {
         self.wait_for_write().await?;
         match self.open {
-            Some((_, watch)) => watch.finish(self.complete).await,
+            Some((_, stored)) => stored.finish(self.complete).await,
             None => Ok(Vec::new()),
         }
     }

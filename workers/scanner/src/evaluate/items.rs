@@ -19,6 +19,8 @@ type Read = Result<Item, TargetError>;
 pub(super) struct Measurements {
     last: Option<LastSize>,
     skipped_entries: Option<Reason>,
+    /// The topic's decision, if measuring needed it.
+    pub(super) decision: Option<Decision>,
 }
 
 impl Measurements {
@@ -61,7 +63,7 @@ impl Measurer<'_> {
             found.last = loading.last_size(topic, if must_not_load { Measure::UnloadedTopic } else { how }).await?;
         }
         if let Some(cursors) = topic.cursors.present()
-            && let Some(holder) = decide(topic, policy, context).holder
+            && let Some(holder) = &found.decision.insert(decide(topic, policy, context)).holder
             && cursors.iter().any(|one| one.name == holder.cursor && one.kind.expires() && !one.lower_bound)
         {
             let entries =

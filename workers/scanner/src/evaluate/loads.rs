@@ -149,8 +149,8 @@ impl<'a> Loads<'a> {
         }
         if let (true, [decision]) = (checks_hold, decisions) {
             let facts = LoadFacts { namespace: access.facts.namespace, own };
-            let says = "the Pulsar policies that this scan knows keep the protected data too".to_owned();
-            let secured = Reason { rule: "secured".into(), says, inputs: [].into() };
+            let message = "the Pulsar policies that this scan knows keep the protected data too".to_owned();
+            let secured = Reason { rule: "secured".into(), says: message, inputs: [].into() };
             decision.reasons.push(describe_threats(topic, &facts, policy, context).unwrap_or(secured));
         }
         Ok(checked)

@@ -1,15 +1,11 @@
 //! Collects the changes that the target's watches report.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use tokio::task::AbortHandle;
+use parking_lot::Mutex;
 use trimtab_target_api::{Change, Changes};
 
 use super::pending::PendingScans;
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The changes that the watches have reported.
 #[derive(Default)]
@@ -24,7 +20,7 @@ pub(super) struct ReceivedChanges {
 pub(super) async fn collect_changes(mut changes: Box<dyn Changes>, received: Arc<Mutex<ReceivedChanges>>) {
     loop {
         let change = changes.next().await;
-        let mut received = lock(&received);
+        let mut received = received.lock();
         received.changes += 1;
         match change {
             Change::Topic { shard, subject } => received.pending.add_topic(shard, subject),
@@ -36,14 +32,5 @@ pub(super) async fn collect_changes(mut changes: Box<dyn Changes>, received: Arc
                 return;
             }
         }
-    }
-}
-
-/// Aborts the collecting task when dropped.
-pub(super) struct WatchTask(pub(super) AbortHandle);
-
-impl Drop for WatchTask {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }

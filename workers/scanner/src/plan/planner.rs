@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trimtab_bus::Store;
+use trimtab_bus::internal::signed;
 use trimtab_events::{PLAN_FORMAT, Plan, PlanItem, PlanNotes, PlanTotals, ScanRef, Scope};
 use trimtab_policy::Policy;
 use trimtab_runtime::worker::Failure;
@@ -57,7 +58,7 @@ impl Planner {
         explain: bool,
         each: &mut dyn FnMut(PlanItem),
     ) -> Result<(PlanSummary, PlanNotes, Backlogs), Failure> {
-        let watch = match &self.store {
+        let history = match &self.store {
             Some(store) => Some(Activity::new(store.clone(), &self.cluster).begin().await?),
             None => None,
         };
@@ -69,7 +70,7 @@ impl Planner {
             scope,
             now_ms,
             explain,
-            watch: watch.as_ref().map(|watch| (watch, self.remember)),
+            watch: history.as_ref().map(|history| (history, self.remember)),
             sightings: sightings.filter(|_| self.orphans),
         };
         Ok(planning.run_with_notes(scan, each).await?)
@@ -78,7 +79,7 @@ impl Planner {
     /// The plan without its items. `identity` is the cluster's identity, read before planning.
     pub fn head(&self, identity: String, scope: Scope, now_ms: i64, planned: &PlanSummary) -> Plan {
         let report = &planned.report;
-        let valid = self.valid.map_or(24 * 3600 * 1000, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX));
+        let valid = self.valid.map_or(24 * 3600 * 1000, |d| signed(d.as_millis()));
         Plan {
             format_version: PLAN_FORMAT.to_owned(),
             made_by: format!("trimtab {}", env!("CARGO_PKG_VERSION")),
