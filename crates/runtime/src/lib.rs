@@ -1,4 +1,7 @@
 //! The runtime of all workers: the event loop, retries, signatures, the audit log, metrics and tracing.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 pub mod clock;
 mod compat;

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use opentelemetry::trace::TraceContextExt;
+use parking_lot::Mutex;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
@@ -45,14 +46,14 @@ pub(crate) fn record_exemplar(series: impl FnOnce() -> String, value: f64) {
     if span.is_valid() && span.is_sampled() {
         let (trace_id, span_id) = (span.trace_id().to_string(), span.span_id().to_string());
         let exemplar = Exemplar { trace_id, span_id, value, at: SystemTime::now() };
-        exemplars.lock().unwrap_or_else(PoisonError::into_inner).insert(series(), exemplar);
+        exemplars.lock().insert(series(), exemplar);
     }
 }
 
 /// Converts a page from the Prometheus text format to OpenMetrics.
 pub fn page(text: &str) -> String {
     match EXEMPLARS.get() {
-        Some(exemplars) => render(text, &exemplars.lock().unwrap_or_else(PoisonError::into_inner)),
+        Some(exemplars) => render(text, &exemplars.lock()),
         None => render(text, &BTreeMap::new()),
     }
 }

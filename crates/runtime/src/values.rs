@@ -4,12 +4,20 @@
 
 use std::time::Duration;
 
-use jiff::civil::Date;
+use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 pub mod field;
+
+#[derive(Debug, thiserror::Error)]
+enum TimeError {
+    #[error("{0:?} is not a valid year-month-day date or time; write 2030-06-30 or 2030-06-30T08:00:00Z")]
+    Invalid(String),
+    #[error("{text:?} has no UTC offset; write {date}T{time}Z for UTC, or an offset as in {date}T{time}+02:00")]
+    NoOffset { text: String, date: Date, time: Time },
+}
 
 /// Parses the end of a protection into milliseconds since 1970.
 ///
@@ -18,10 +26,10 @@ pub mod field;
 /// # Errors
 /// When the text is neither a date nor a time with a UTC offset.
 pub fn parse_until(text: &str) -> Result<i64, String> {
-    parse_end(text).map(Timestamp::as_millisecond)
+    parse_end(text).map(Timestamp::as_millisecond).map_err(|e| e.to_string())
 }
 
-fn parse_end(text: &str) -> Result<Timestamp, String> {
+fn parse_end(text: &str) -> Result<Timestamp, TimeError> {
     parse_timestamp(text, |date| {
         let end = start_of(date).and_then(|start| start.checked_add(SignedDuration::from_hours(36)));
         // 9999-12-31 is a common way to write "no end", and its end is out of range.
@@ -31,28 +39,25 @@ fn parse_end(text: &str) -> Result<Timestamp, String> {
 
 /// Parses a point in time. A date without a time means 00:00 UTC.
 pub fn parse_moment(text: &str) -> Result<Timestamp, String> {
-    parse_timestamp(text, start_of)
+    parse_timestamp(text, start_of).map_err(|e| e.to_string())
 }
 
 fn start_of(date: Date) -> Result<Timestamp, jiff::Error> {
     Offset::UTC.to_timestamp(date.into())
 }
 
-fn parse_timestamp(text: &str, of_date: fn(Date) -> Result<Timestamp, jiff::Error>) -> Result<Timestamp, String> {
+fn parse_timestamp(text: &str, of_date: fn(Date) -> Result<Timestamp, jiff::Error>) -> Result<Timestamp, TimeError> {
     let text = text.trim();
     if let Ok(exact) = text.parse() {
         return Ok(exact);
     }
-    let invalid =
-        || format!("{text:?} is not a valid year-month-day date or time; write 2030-06-30 or 2030-06-30T08:00:00Z");
+    let invalid = || TimeError::Invalid(text.to_owned());
     let normal = text.replace(" UTC", "Z").replace('/', "-");
     let pieces = Pieces::parse(&normal).map_err(|_| invalid())?;
     let date = pieces.date();
     match (pieces.time(), pieces.offset()) {
         (None, _) => of_date(date).map_err(|_| invalid()),
-        (Some(time), None) => Err(format!(
-            "{text:?} has no UTC offset; write {date}T{time}Z for UTC, or an offset as in {date}T{time}+02:00"
-        )),
+        (Some(time), None) => Err(TimeError::NoOffset { text: text.to_owned(), date, time }),
         (Some(_), Some(_)) => normal.parse().map_err(|_| invalid()),
     }
 }

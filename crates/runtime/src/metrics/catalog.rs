@@ -12,15 +12,15 @@ use crate::internal::TARGET_STOPPED;
 
 /// Declares a static for each metric, and the list [`ALL`].
 macro_rules! declare {
-    ($($id:ident: $kind:ident $name:literal $unit:literal [$($label:ident: $values:expr),*] $says:literal;)*) => {
+    ($($id:ident: $kind:ident $name:literal $unit:literal [$($label:ident: $values:expr),*] $help:literal;)*) => {
         $(
-            #[doc = $says]
+            #[doc = $help]
             pub static $id: Declaration = Declaration {
                 name: $name,
                 kind: Kind::$kind,
                 unit: $unit,
                 labels: &[$(Label { name: stringify!($label), values: $values }),*],
-                says: $says,
+                says: $help,
             };
         )*
         /// All metrics, in the order of the documentation.
@@ -189,7 +189,7 @@ pub fn table() -> String {
                 Values::These(values) | Values::OneOf(values) => {
                     values().iter().map(|value| format!("`{value}`")).collect::<Vec<_>>().join(", ")
                 }
-                Values::Few(says) => says.to_owned(),
+                Values::Few(description) => description.to_owned(),
             };
             format!("`{}`: {values}", label.name)
         });

@@ -1,5 +1,8 @@
 //! Serde adapters that apply the value parsers to configuration fields.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -59,14 +62,14 @@ pub fn minutes<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     number_or(from, |text| parse_count(text, Unit::Minutes))
 }
 
-type Parser<T> = fn(&str) -> Result<T, String>;
+type Parser<T, E> = fn(&str) -> Result<T, E>;
 
-fn optional<'de, D: Deserializer<'de>, T>(from: D, parse: Parser<T>) -> Result<Option<T>, D::Error> {
+fn optional<'de, D: Deserializer<'de>, T>(from: D, parse: Parser<T, impl Display>) -> Result<Option<T>, D::Error> {
     Option::<String>::deserialize(from)?.map(|text| parse(&text).map_err(Error::custom)).transpose()
 }
 
 /// Accepts a whole number, also as `1e9` or `"42"`, and passes the rest to `parse`.
-fn number_or<'de, D: Deserializer<'de>, T: std::str::FromStr>(from: D, parse: Parser<T>) -> Result<T, D::Error> {
+fn number_or<'de, D: Deserializer<'de>, T: FromStr>(from: D, parse: Parser<T, impl Display>) -> Result<T, D::Error> {
     let text = match serde_json::Value::deserialize(from)? {
         serde_json::Value::String(text) => text,
         other => other.as_f64().filter(|_| other.is_f64()).map_or_else(|| other.to_string(), |float| float.to_string()),

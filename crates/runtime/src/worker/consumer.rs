@@ -29,25 +29,13 @@ pub async fn run(
 ) {
     metrics.init_role(worker.role());
     let mut tasks = JoinSet::new();
-    let abort = CancellationToken::new();
-    let idle = Arc::new(IdleTracker::new());
-    let ready_poll = Arc::default();
-    let failures = Arc::default();
+    let (publisher, failures) = (Publisher::new(bus.clone()), FailureCounts::default());
+    let handler = DeliveryHandler { failures, worker, publisher, options, metrics };
+    let (abort, ready_poll) = Default::default();
+    let consumer = Arc::new(Consumer { handler, bus, stop, abort, idle: IdleTracker::new(), ready_poll });
+    let Consumer { handler: DeliveryHandler { worker, options, .. }, bus, stop, abort, idle, .. } = &*consumer;
     for number in 0..options.at_once.max(1) {
-        let task = ConsumerTask {
-            number,
-            worker: worker.clone(),
-            bus: bus.clone(),
-            publisher: Publisher::new(bus.clone()),
-            options: options.clone(),
-            metrics: metrics.clone(),
-            stop: stop.clone(),
-            abort: abort.clone(),
-            idle: idle.clone(),
-            ready_poll: Arc::clone(&ready_poll),
-            failures: Arc::clone(&failures),
-        };
-        tasks.spawn(task.run());
+        tasks.spawn(consumer.clone().run_task(number));
     }
     let idle_timeout = async {
         match options.exit_when_idle {
@@ -74,24 +62,21 @@ async fn join_all(tasks: &mut JoinSet<()>) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// Fetches and handles events, one at a time.
-struct ConsumerTask {
-    number: usize,
-    worker: Arc<dyn Worker>,
+/// What the tasks of one worker share.
+struct Consumer {
+    handler: DeliveryHandler,
     bus: Arc<dyn Bus>,
-    publisher: Publisher,
-    options: LoopOptions,
-    metrics: Arc<Metrics>,
     stop: CancellationToken,
     abort: CancellationToken,
-    idle: Arc<IdleTracker>,
+    idle: IdleTracker,
     /// Held by the one task that polls a worker that is not ready, because each poll may read the store.
-    ready_poll: Arc<tokio::sync::Mutex<()>>,
-    failures: Arc<FailureCounts>,
+    ready_poll: tokio::sync::Mutex<()>,
 }
 
-impl ConsumerTask {
-    async fn run(self) {
+impl Consumer {
+    /// Fetches and handles events, one at a time.
+    async fn run_task(self: Arc<Self>, number: usize) {
+        let DeliveryHandler { worker, publisher, options, .. } = &self.handler;
         let mut failures = 0;
         loop {
             let fetched = tokio::select! {
@@ -104,30 +89,23 @@ impl ConsumerTask {
                     let _busy = self.idle.busy_guard();
                     failures = 0;
                     // The worker may have stopped being ready during a long fetch.
-                    if waited > READY_POLL_INTERVAL && !self.worker.ready(&self.publisher).await {
+                    if waited > READY_POLL_INTERVAL && !worker.ready(publisher).await {
                         if let Err(e) = delivery.settle.again(READY_POLL_INTERVAL).await {
                             warn!(error = %e, "cannot requeue an event; the bus will redeliver it after a timeout");
                         }
                         continue;
                     }
-                    let handler = DeliveryHandler {
-                        failures: self.failures.clone(),
-                        worker: self.worker.clone(),
-                        publisher: self.publisher.clone(),
-                        options: self.options.clone(),
-                        metrics: self.metrics.clone(),
-                    };
                     // A panic ends only this handler. Its state is discarded, and its event is redelivered.
-                    let handled = AssertUnwindSafe(handler.handle(delivery)).catch_unwind();
+                    let handled = AssertUnwindSafe(self.handler.handle(delivery)).catch_unwind();
                     let _ = self.abort.run_until_cancelled(handled).await;
                 }
                 Err(BusError::Closed) => return,
                 Err(e) => {
                     failures += 1;
-                    let delay = self.options.delays.after(failures);
+                    let delay = options.delays.after(failures);
                     // All tasks get the same error, so only the first logs it.
-                    if self.number == 0 {
-                        let role = self.worker.role().name();
+                    if number == 0 {
+                        let role = worker.role().name();
                         warn!(role, error = %e, delay_ms = delay.as_millis(), "cannot fetch from the queue; retrying");
                     }
                     tokio::select! {
@@ -142,17 +120,18 @@ impl ConsumerTask {
 
     /// Returns the next event and the duration of the fetch. Safe to cancel.
     async fn next(&self) -> Result<(Delivery, Duration), BusError> {
-        if !self.worker.ready(&self.publisher).await {
+        let DeliveryHandler { worker, publisher, .. } = &self.handler;
+        if !worker.ready(publisher).await {
             let _polling = self.ready_poll.lock().await;
-            while !self.worker.ready(&self.publisher).await {
+            while !worker.ready(publisher).await {
                 // A worker that waits for other processes is not idle: it may have unfinished work.
                 self.idle.touch();
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
         }
         let started = tokio::time::Instant::now();
-        let role = self.worker.role();
-        let delivery = match self.worker.lane() {
+        let role = worker.role();
+        let delivery = match worker.lane() {
             Some(lane) => self.bus.take_lane(role, lane).await?,
             None => self.bus.take(role).await?,
         };

@@ -14,7 +14,7 @@ use crate::telemetry;
 
 /// Handles one delivery, then acknowledges, requeues or dead-letters it.
 pub(super) struct DeliveryHandler {
-    pub(super) failures: Arc<FailureCounts>,
+    pub(super) failures: FailureCounts,
     pub(super) worker: Arc<dyn Worker>,
     pub(super) publisher: Publisher,
     pub(super) options: LoopOptions,

@@ -1,8 +1,8 @@
 //! Counts the failures of each event. The bus's delivery count cannot be used, because it includes deferrals.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use trimtab_events::Event;
 use trimtab_target_api::Class;
 
@@ -18,7 +18,7 @@ pub(super) struct FailureCounts(Mutex<BTreeMap<(jiff::Timestamp, String), u64>>)
 impl FailureCounts {
     /// Records the result of an attempt. Returns the number of that attempt, not counting deferrals.
     pub(super) fn record(&self, event: &Event, result: &Result<(), Failure>, limit: u64) -> u64 {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let key = (event.time, event.id.clone());
         let attempt = counts.get(&key).map_or(1, |failures| failures + 1);
         match result {

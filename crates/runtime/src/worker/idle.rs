@@ -1,9 +1,9 @@
 //! Detects an idle worker, for [`LoopOptions::exit_when_idle`](super::LoopOptions::exit_when_idle).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use trimtab_bus::Bus;
 
 use super::{READY_POLL_INTERVAL, Worker};
@@ -20,7 +20,7 @@ impl IdleTracker {
     }
 
     pub(super) fn touch(&self) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = tokio::time::Instant::now();
+        *self.since.lock() = tokio::time::Instant::now();
     }
 
     /// Counts a handler as running until the guard is dropped.
@@ -32,7 +32,7 @@ impl IdleTracker {
     /// Waits until no handler has run for `limit` and the queue is empty, including deferred events.
     pub(super) async fn wait(&self, limit: Duration, worker: &dyn Worker, bus: &dyn Bus) {
         loop {
-            let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
+            let since = *self.since.lock();
             if self.busy.load(Ordering::Acquire) > 0 || since.elapsed() < limit {
                 let until = (since + limit).max(tokio::time::Instant::now() + limit.min(READY_POLL_INTERVAL));
                 tokio::time::sleep_until(until).await;
