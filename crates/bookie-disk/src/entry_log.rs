@@ -121,7 +121,7 @@ fn has_only_zeros(mut from: impl Read) -> io::Result<bool> {
 fn read_map(file: &mut (impl Read + Seek), offset: u64, count: i32) -> io::Result<LedgerSizes> {
     let invalid = || damage("invalid ledgers map");
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(invalid)?;
-    let (mut sizes, mut room) = (Vec::new(), offset - HEADER_BYTES);
+    let (mut sizes, mut remaining) = (Vec::new(), offset - HEADER_BYTES);
     file.seek(SeekFrom::Start(offset))?;
     while sizes.len() < count {
         let head: [u8; 24] = read_array(file)?;
@@ -135,7 +135,7 @@ fn read_map(file: &mut (impl Read + Seek), offset: u64, count: i32) -> io::Resul
         file.read_exact(&mut batch)?;
         for mut pair in batch.chunks_exact(16) {
             let (id, bytes) = (read_i64(&mut pair)?, read_i64(&mut pair)?.cast_unsigned());
-            room = room.checked_sub(bytes).filter(|_| id >= 0 && bytes > 0).ok_or_else(invalid)?;
+            remaining = remaining.checked_sub(bytes).filter(|_| id >= 0 && bytes > 0).ok_or_else(invalid)?;
             sizes.push((id, bytes));
         }
     }

@@ -8,6 +8,8 @@
 //! 3. [`BookieDisk::report`] assigns each log to a stage (`forecast.rs`) and each byte to a cause (`report.rs`).
 //!
 //! Sources: `DefaultEntryLogger`, `DirectEntryLogger` and `GarbageCollectorThread` of BookKeeper 4.17.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility.
 
 mod advice;
 mod bookie;

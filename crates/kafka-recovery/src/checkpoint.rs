@@ -16,31 +16,50 @@ const LIMIT_BYTES: u64 = 1 << 30;
 /// A topic name and partition number.
 pub(crate) type TopicPartition = (String, i32);
 
+/// Why a checkpoint cannot be parsed.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("the file contains only zero bytes")]
+    Zeros,
+    #[error("not UTF-8")]
+    Encoding(#[from] std::str::Utf8Error),
+    #[error("version {0:?} instead of 0")]
+    Version(String),
+    #[error("{text:?} is not a valid {what}")]
+    Number { text: String, what: &'static str },
+    #[error("line {line}: expected {expected} fields, found {found}")]
+    Fields { line: usize, expected: usize, found: usize },
+    #[error("the header's entry count is {expected}, but the file has {found}")]
+    Count { expected: i32, found: usize },
+}
+
+type Parsed<T> = std::result::Result<T, FormatError>;
+
 /// Splits a checkpoint into the fields of its entries.
-pub(crate) fn parse(text: &[u8], fields: usize) -> std::result::Result<Vec<Vec<&str>>, String> {
+pub(crate) fn parse(text: &[u8], fields: usize) -> Parsed<Vec<Vec<&str>>> {
     if !text.is_empty() && text.iter().all(|byte| *byte == 0) {
-        return Err("the file contains only zero bytes".to_owned());
+        return Err(FormatError::Zeros);
     }
-    let text = std::str::from_utf8(text).map_err(|_| "not UTF-8".to_owned())?;
+    let text = std::str::from_utf8(text)?;
     let mut lines = split_lines(text).into_iter();
     let Some(version) = lines.next() else {
         return Ok(Vec::new());
     };
     if version.parse() != Ok(0_i32) {
-        return Err(format!("version {} instead of 0", printable(version)));
+        return Err(FormatError::Version(shorten(version)));
     }
     let Some(count) = lines.next() else {
         return Ok(Vec::new());
     };
-    let count: i32 = count.parse().map_err(|_| format!("{} is not a valid entry count", printable(count)))?;
+    let count: i32 = parse_number(count, "entry count")?;
     let rows: Vec<Vec<&str>> = lines.map(|line| line.split_ascii_whitespace().collect()).collect();
     for (i, row) in rows.iter().enumerate() {
         if row.len() != fields {
-            return Err(format!("line {}: expected {fields} fields, found {}", i + 3, row.len()));
+            return Err(FormatError::Fields { line: i + 3, expected: fields, found: row.len() });
         }
     }
     if usize::try_from(count) != Ok(rows.len()) {
-        return Err(format!("the header's entry count is {count}, but the file has {}", rows.len()));
+        return Err(FormatError::Count { expected: count, found: rows.len() });
     }
     Ok(rows)
 }
@@ -58,26 +77,20 @@ fn split_lines(text: &str) -> Vec<&str> {
     lines
 }
 
-fn printable(text: &str) -> String {
-    let short: String = text.chars().take(40).collect();
-    format!("{short:?}")
+fn shorten(text: &str) -> String {
+    text.chars().take(40).collect()
 }
 
-/// Reads an offset checkpoint of a log dir. A missing file has no entries.
-///
-/// The outer error is an I/O failure, and the inner one is invalid content.
-pub(crate) fn read_offsets(path: &Path) -> Result<std::result::Result<BTreeMap<TopicPartition, i64>, String>> {
-    let Some(bytes) = read_if_exists(path)? else {
-        return Ok(Ok(BTreeMap::new()));
-    };
-    Ok(parse_offsets(&bytes))
+fn parse_number<T: std::str::FromStr>(text: &str, what: &'static str) -> Parsed<T> {
+    text.parse().map_err(|_| FormatError::Number { text: shorten(text), what })
 }
 
-fn parse_offsets(bytes: &[u8]) -> std::result::Result<BTreeMap<TopicPartition, i64>, String> {
+/// Parses an offset checkpoint of a log dir.
+pub(crate) fn parse_offsets(bytes: &[u8]) -> Parsed<BTreeMap<TopicPartition, i64>> {
     let mut out = BTreeMap::new();
     for row in parse(bytes, 3)? {
-        let partition = row[1].parse().map_err(|_| format!("{} is not a valid partition number", printable(row[1])))?;
-        let offset = row[2].parse().map_err(|_| format!("{} is not a valid offset", printable(row[2])))?;
+        let partition = parse_number(row[1], "partition number")?;
+        let offset = parse_number(row[2], "offset")?;
         out.insert((row[0].to_owned(), partition), offset);
     }
     Ok(out)
@@ -100,7 +113,6 @@ pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>> {
             format!("the file has {} bytes, which is too large for a checkpoint", metadata.len()),
             "remove or restore the file",
         )),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         _ => match std::fs::read(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             other => other.map(Some).map_err(Error::io("read", path)),
@@ -118,11 +130,11 @@ pub(crate) struct Epochs {
 
 impl Epochs {
     /// Reads `leader-epoch-checkpoint`; each line is applied like an assignment, as the broker does.
-    pub(crate) fn parse(bytes: &[u8]) -> std::result::Result<Self, String> {
+    pub(crate) fn parse(bytes: &[u8]) -> Parsed<Self> {
         let mut epochs = Self::default();
         for row in parse(bytes, 2)? {
-            let epoch = row[0].parse().map_err(|_| format!("{} is not a valid epoch", printable(row[0])))?;
-            let start = row[1].parse().map_err(|_| format!("{} is not a valid offset", printable(row[1])))?;
+            let epoch = parse_number(row[0], "epoch")?;
+            let start = parse_number(row[1], "offset")?;
             epochs.assign(epoch, start);
         }
         epochs.dirty = false;

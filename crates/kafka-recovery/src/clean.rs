@@ -45,20 +45,20 @@ pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) 
     let mut report = DirReport::new(&dir.path, DirState::Clean, dir.warnings.clone());
     let empty = format_offsets(&BTreeMap::new());
     let mut repairs: Vec<_> = dir.unreadable.iter().map(|name| (dir.path.clone(), *name, empty.clone())).collect();
-    for folder in &dir.folders {
-        let text = read_if_exists(&dir.path.join(&folder.name).join(EPOCHS_FILE))?;
+    for directory in &dir.folders {
+        let text = read_if_exists(&dir.path.join(&directory.name).join(EPOCHS_FILE))?;
         if Epochs::parse(&text.unwrap_or_default()).is_err() || dir.unreadable.contains(&LOG_STARTS) {
             // Planning refuses a repair that is unsafe or was not requested.
-            let input = PlanInput::new(dir, folder, settings, options.repair_checkpoints)?;
+            let input = PlanInput::new(dir, directory, settings, options.repair_checkpoints)?;
             let plan = PartitionPlan::make(&input, &Control::default())?;
             if plan.epochs.is_none() {
                 repairs.push((plan.path.clone(), EPOCHS_FILE, rebuild_epochs(&plan)?));
-                report.warnings.extend(plan.warnings.iter().map(|warning| format!("{}: {warning}", folder.name)));
+                report.warnings.extend(plan.warnings.iter().map(|warning| format!("{}: {warning}", directory.name)));
             }
         }
     }
-    for (folder, ..) in &repairs {
-        check_writable(folder).and_then(|()| open.owner.check_reproducible(folder))?;
+    for (directory, ..) in &repairs {
+        check_writable(directory).and_then(|()| open.owner.check_reproducible(directory))?;
     }
     if !repairs.is_empty() {
         report.state = if options.check { DirState::WouldRecover } else { DirState::Recovered };
@@ -69,7 +69,7 @@ pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) 
         if !repairs.is_empty() {
             write_marker(&dir.path, open.owner)?;
         }
-        repairs.iter().try_for_each(|(folder, name, text)| replace(folder, name, text, open.owner))?;
+        repairs.iter().try_for_each(|(directory, name, text)| replace(directory, name, text, open.owner))?;
     }
     Ok(report)
 }
@@ -87,12 +87,12 @@ fn rebuild_epochs(plan: &PartitionPlan) -> Result<String> {
 
 /// Removes the files of an interrupted run, after which the broker recovered the log dir itself.
 fn remove_own_files(dir: &LogDir) -> Result<()> {
-    let remove_temporary = |folder: &Path| {
-        let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let remove_temporary = |directory: &Path| {
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         let mut ours = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(TEMP_SUFFIX));
         ours.try_for_each(|entry| remove(&entry.path()))
     };
-    dir.folders.iter().try_for_each(|folder| remove_temporary(&dir.path.join(&folder.name)))?;
+    dir.folders.iter().try_for_each(|directory| remove_temporary(&dir.path.join(&directory.name)))?;
     remove_temporary(&dir.path)?;
     remove(&dir.path.join(JOURNAL))
 }

@@ -7,8 +7,8 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::Serialize;
 
@@ -76,7 +76,7 @@ struct CutContents {
 enum Destination {
     Nowhere,
     /// A directory for this run.
-    Folder(PathBuf),
+    Directory(PathBuf),
     /// Files with this name prefix in the log dir. A broker ignores unknown files, but fails on an unknown directory.
     LogDir(String),
 }
@@ -86,7 +86,7 @@ struct ArchiveState {
     list: Option<File>,
     pieces: Vec<Piece>,
     attempts: usize,
-    created_folders: Vec<PathBuf>,
+    created_dirs: Vec<PathBuf>,
 }
 
 impl ArchiveState {
@@ -115,28 +115,24 @@ pub(crate) struct CutDataArchive {
 impl CutDataArchive {
     /// `owner` is the broker's, and `run` is unique for each log dir and run.
     pub(crate) fn new(policy: &CutPolicy, log_dir: &Path, owner: Owner, run: &str) -> Self {
-        let usable = |folder: &PathBuf| {
-            let existing = nearest_existing(folder);
+        let usable = |directory: &PathBuf| {
+            let existing = nearest_existing(directory);
             existing.is_dir() && same_mount(existing, log_dir) && check_writable(existing).is_ok()
         };
         let destination = match policy {
             CutPolicy::Discard => Destination::Nowhere,
-            CutPolicy::Into(folder) => Destination::Folder(dir_for_log_dir(folder, log_dir).join(run)),
+            CutPolicy::Into(directory) => Destination::Directory(dir_for_log_dir(directory, log_dir).join(run)),
             CutPolicy::Beside => match sibling_dir(log_dir).filter(usable) {
-                Some(folder) => Destination::Folder(folder.join(run)),
+                Some(directory) => Destination::Directory(directory.join(run)),
                 None => Destination::LogDir(format!("{IN_LOG_DIR_PREFIX}{run}-")),
             },
         };
         Self { destination, log_dir: log_dir.to_path_buf(), owner, state: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ArchiveState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn root(&self) -> &Path {
         match &self.destination {
-            Destination::Folder(folder) => folder,
+            Destination::Directory(directory) => directory,
             _ => &self.log_dir,
         }
     }
@@ -201,16 +197,15 @@ impl CutDataArchive {
     /// A moved segment keeps its mode, so its new directory must not admit users that the partition's directory
     /// excludes.
     fn can_move_from(&self, partition: &Path) -> bool {
-        let access =
-            |path: &Path| path.metadata().ok().map(|folder| (folder.uid(), folder.gid(), folder.mode() & 0o111));
+        let access = |path: &Path| path.metadata().ok().map(|dir| (dir.uid(), dir.gid(), dir.mode() & 0o111));
         let is_private =
-            matches!(self.destination, Destination::Folder(_)) || access(partition) == access(&self.log_dir);
+            matches!(self.destination, Destination::Directory(_)) || access(partition) == access(&self.log_dir);
         is_private && same_mount(nearest_existing(self.root()), partition)
     }
 
     /// Removes the copy of a tail that was not cut after all.
     pub(crate) fn withdraw_tail(&self, log: &Path) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(at) = state.pieces.iter().position(|piece| piece.source == log) else { return Ok(()) };
         remove(&state.pieces[at].target)?;
         state.pieces.remove(at);
@@ -229,17 +224,17 @@ impl CutDataArchive {
         name: &str,
         store: impl FnOnce(&File, &Path) -> Result<()>,
     ) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.attempts += 1;
         let file = match &self.destination {
             Destination::Nowhere => return Ok(()),
-            Destination::Folder(_) => format!("{partition}/{name}"),
+            Destination::Directory(_) => format!("{partition}/{name}"),
             // The name of a partition can be too long to be a part of a file name.
             Destination::LogDir(prefix) => format!("{prefix}{}-{name}", state.attempts),
         };
         let target = self.root().join(&file);
-        let folder = target.parent().unwrap_or(self.root());
-        self.create_dirs(folder, &mut state)?;
+        let directory = target.parent().unwrap_or(self.root());
+        self.create_dirs(directory, &mut state)?;
         let source = File::open(log).map_err(Error::io("open segment", log))?;
         let Range { start, end } = loss.bytes;
         let contents = summarize_batches(&source, log, start, end)?;
@@ -263,7 +258,7 @@ impl CutDataArchive {
                     bytes: end - start,
                     line,
                 });
-                sync_dir(folder)
+                sync_dir(directory)
             }
             Err(error) => {
                 let _ = state.list.as_ref().map(|list| list.set_len(state.list_bytes()));
@@ -292,9 +287,9 @@ impl CutDataArchive {
 
     /// The directory of a run is private. Its parents get the log dir's owner and mode, so that the broker's user can
     /// run the next recovery.
-    fn create_dirs(&self, folder: &Path, state: &mut ArchiveState) -> Result<()> {
-        let existing = nearest_existing(folder);
-        let missing: Vec<&Path> = folder.ancestors().take_while(|path| *path != existing).collect();
+    fn create_dirs(&self, directory: &Path, state: &mut ArchiveState) -> Result<()> {
+        let existing = nearest_existing(directory);
+        let missing: Vec<&Path> = directory.ancestors().take_while(|path| *path != existing).collect();
         for path in missing.into_iter().rev() {
             let owner =
                 if path.starts_with(self.root()) { self.owner.private() } else { Owner::of_path(&self.log_dir)? };
@@ -303,7 +298,7 @@ impl CutDataArchive {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => continue,
                 other => other.map_err(Error::io("create the directory for cut data", path))?,
             }
-            state.created_folders.push(path.to_path_buf());
+            state.created_dirs.push(path.to_path_buf());
             sync_dir(path.parent().unwrap_or(path))?;
         }
         Ok(())
@@ -311,15 +306,15 @@ impl CutDataArchive {
 
     /// Removes what a failure left empty, and adds to `report` where the cut data is.
     pub(crate) fn finish(&self, report: &mut DirReport) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.pieces.is_empty() && state.list.take().is_some() {
             let _ = remove(&self.list_path());
         }
-        for folder in state.created_folders.drain(..).rev() {
-            let _ = std::fs::remove_dir(folder);
+        for directory in state.created_dirs.drain(..).rev() {
+            let _ = std::fs::remove_dir(directory);
         }
         match &self.destination {
-            Destination::Folder(folder) if !state.pieces.is_empty() => report.cut_folder = Some(folder.clone()),
+            Destination::Directory(dir) if !state.pieces.is_empty() => report.cut_folder = Some(dir.clone()),
             // Never reported as `cut_folder`: a script that deletes that directory would delete the log dir.
             Destination::LogDir(prefix) if !state.pieces.is_empty() => {
                 let files = self.log_dir.join(prefix);
@@ -360,7 +355,7 @@ fn name_of(log_dir: &Path) -> String {
 pub(crate) fn earlier_cut_data(log_dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(log_dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_file());
     let files = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(IN_LOG_DIR_PREFIX));
-    files.map(|entry| entry.path()).chain(sibling_dir(log_dir).filter(|folder| same_mount(folder, log_dir))).collect()
+    files.map(|entry| entry.path()).chain(sibling_dir(log_dir).filter(|dir| same_mount(dir, log_dir))).collect()
 }
 
 fn nearest_existing(path: &Path) -> &Path {

@@ -1,8 +1,10 @@
 //! The state that all partitions of a log dir share during its recovery.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::control::Control;
 use crate::cut_data::CutDataArchive;
@@ -37,11 +39,11 @@ impl DirRun {
 
     /// Whether `disk` can hold its deferred repairs. If not, the shortage is recorded.
     pub(crate) fn has_space(&self, disk: Disk) -> bool {
-        self.space.shortage(disk).map(|error| lock(&self.shortages).insert(error.to_string())).is_none()
+        self.space.shortage(disk).map(|error| self.shortages.lock().insert(error.to_string())).is_none()
     }
 
     pub(crate) fn shortage_messages(&self) -> Vec<String> {
-        lock(&self.shortages).iter().cloned().collect()
+        self.shortages.lock().iter().cloned().collect()
     }
 
     pub(crate) fn record_failure(&self, error: &Error) {
@@ -71,8 +73,4 @@ impl Counters {
             self.failed.fetch_add(1, Ordering::Relaxed);
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

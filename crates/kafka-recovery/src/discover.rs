@@ -81,12 +81,12 @@ impl LogDir {
         }
         subdirs.sort();
         let meta = read_meta_properties(path, &subdirs)?;
-        let folders = subdirs.iter().filter_map(|at| parse_partition_dir(at, at.file_name()?).transpose());
+        let directories = subdirs.iter().filter_map(|at| parse_partition_dir(at, at.file_name()?).transpose());
         let mut dir = Self {
             path: path.to_path_buf(),
             clean: metadata(&path.join(CLEAN_MARKER))?.is_some(),
             node_id: meta.get("node.id").or_else(|| meta.get("broker.id")).unwrap_or_default().trim().to_owned(),
-            folders: folders.collect::<Result<_>>()?,
+            folders: directories.collect::<Result<_>>()?,
             recovery_points: BTreeMap::new(),
             log_starts: BTreeMap::new(),
             high_watermarks: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl LogDir {
 
     fn offsets(&mut self, name: &'static str, repair: bool) -> Result<BTreeMap<TopicPartition, i64>> {
         let path = self.path.join(name);
-        match checkpoint::read_offsets(&path)? {
+        match checkpoint::parse_offsets(&checkpoint::read_if_exists(&path)?.unwrap_or_default()) {
             Ok(offsets) => Ok(offsets),
             Err(why) if repair => {
                 self.warnings.push(format!("{name} is unreadable ({why}); treated as absent"));
@@ -139,12 +139,12 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
 }
 
-/// Fails if `folder`, which need not exist, is or is inside one of `log_dirs` or any other formatted log dir. A broker
-/// does not start with a foreign directory there.
+/// Fails if `directory`, which need not exist, is or is inside one of `log_dirs` or any other formatted log dir. A
+/// broker does not start with a foreign directory there.
 ///
 /// # Errors
 /// [`Error::Setting`] that names `flag`.
-pub fn check_outside_log_dirs(flag: &str, folder: &Path, log_dirs: &[PathBuf]) -> Result<()> {
+pub fn check_outside_log_dirs(flag: &str, directory: &Path, log_dirs: &[PathBuf]) -> Result<()> {
     let resolve = |path: &Path| {
         let absolute = std::path::absolute(path).unwrap_or_default();
         let real = |base: &Path| Some(base.canonicalize().ok()?.join(absolute.strip_prefix(base).ok()?));
@@ -152,7 +152,7 @@ pub fn check_outside_log_dirs(flag: &str, folder: &Path, log_dirs: &[PathBuf]) -
     };
     let is_log_dir =
         |path: &&Path| path.join(META_PROPERTIES).is_file() || log_dirs.iter().any(|dir| resolve(dir) == *path);
-    match resolve(folder).ancestors().find(is_log_dir) {
+    match resolve(directory).ancestors().find(is_log_dir) {
         Some(log_dir) => Err(Error::setting(
             flag,
             format!(

@@ -21,19 +21,20 @@ const TIME_ENTRY: u64 = 12;
 /// One line for each kind of data that an operator may be able to move or delete.
 pub(crate) fn describe(dir: &LogDir, settings: &Settings, now_ms: i64) -> Vec<String> {
     let (mut stray, mut deleted, mut expired, mut unknown) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for folder in &dir.folders {
-        let path = dir.path.join(&folder.name);
-        let (list, bytes) = match folder.kind {
+    for directory in &dir.folders {
+        let path = dir.path.join(&directory.name);
+        let (list, bytes) = match directory.kind {
             FolderKind::Stray => (&mut stray, disk_use(&path)),
             FolderKind::Delete => (&mut deleted, disk_use(&path)),
             FolderKind::Current | FolderKind::Future => {
-                match settings.retention(&folder.topic).and_then(|limits| past_retention(&path, limits, now_ms).ok()) {
+                match settings.retention(&directory.topic).and_then(|limits| past_retention(&path, limits, now_ms).ok())
+                {
                     Some(bytes) => (&mut expired, bytes),
                     None => (&mut unknown, disk_use(&path)),
                 }
             }
         };
-        list.push((bytes, folder.name.clone()));
+        list.push((bytes, directory.name.clone()));
     }
     let cut =
         cut_data::earlier_cut_data(&dir.path).into_iter().map(|path| (disk_use(&path), path.display().to_string()));

@@ -12,8 +12,8 @@ pub(crate) const TEMP_SUFFIX: &str = ".trimtab-tmp";
 
 /// Flushes a directory's entries.
 pub(crate) fn sync_dir(path: &Path) -> Result<()> {
-    let folder = File::open(path).map_err(Error::io("open directory", path))?;
-    folder.sync_all().map_err(Error::io("flush directory", path))
+    let directory = File::open(path).map_err(Error::io("open directory", path))?;
+    directory.sync_all().map_err(Error::io("flush directory", path))
 }
 
 /// Deletes a file that may be gone already.

@@ -43,7 +43,7 @@ pub(crate) fn log_start_line(partition: &PartitionReport, is_remote: bool) -> Op
 
 /// The space that [`seal`] needs at most.
 pub(crate) fn demand(dir: &LogDir, disk: Disk) -> Demand {
-    let points: u64 = dir.folders.iter().map(|folder| folder.name.len() as u64 + LINE_BYTES).sum();
+    let points: u64 = dir.folders.iter().map(|directory| directory.name.len() as u64 + LINE_BYTES).sum();
     let freed = [RECOVERY_POINTS, LOG_STARTS].map(|name| freed_by_removing(&dir.path.join(name)));
     let written = disk.round_up(points + LINE_BYTES) + disk.round_up(freed[1].max(1));
     Demand { disk, written, freed: freed.iter().sum(), files: 1, is_cut_data: false }
@@ -60,8 +60,8 @@ pub(crate) fn seal(
         .iter()
         .filter(|partition| matches!(partition.kind, FolderKind::Current | FolderKind::Future))
         .collect();
-    let folders: Vec<PathBuf> = partitions.iter().map(|partition| dir.path.join(&partition.folder)).collect();
-    flush(&dir.path, &folders)?;
+    let directories: Vec<PathBuf> = partitions.iter().map(|partition| dir.path.join(&partition.folder)).collect();
+    flush(&dir.path, &directories)?;
     for name in dir.unreadable.iter().filter(|name| ![RECOVERY_POINTS, LOG_STARTS].contains(name)) {
         replace(&dir.path, name, &format_offsets(&BTreeMap::new()), owner)?;
     }

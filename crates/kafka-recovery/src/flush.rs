@@ -25,22 +25,22 @@ pub(crate) fn flush(dir: &Path, partitions: &[PathBuf]) -> Result<()> {
         devices.entry(device).or_insert(path);
     }
     for path in devices.into_values() {
-        let folder = File::open(path).map_err(Error::io("open directory", path))?;
-        rustix::fs::syncfs(&folder).map_err(|error| Error::io("flush the file system of", path)(error.into()))?;
+        let directory = File::open(path).map_err(Error::io("open directory", path))?;
+        rustix::fs::syncfs(&directory).map_err(|error| Error::io("flush the file system of", path)(error.into()))?;
     }
     Ok(())
 }
 
 fn flush_each(dir: &Path, partitions: &[PathBuf]) -> Result<()> {
-    for folder in partitions {
-        for entry in std::fs::read_dir(folder).map_err(Error::io("list partition", folder))? {
-            let path = entry.map_err(Error::io("list partition", folder))?.path();
+    for directory in partitions {
+        for entry in std::fs::read_dir(directory).map_err(Error::io("list partition", directory))? {
+            let path = entry.map_err(Error::io("list partition", directory))?.path();
             if path.is_file() {
                 let file = File::open(&path).map_err(Error::io("open", &path))?;
                 file.sync_all().map_err(Error::io("flush", &path))?;
             }
         }
-        sync_dir(folder)?;
+        sync_dir(directory)?;
     }
     sync_dir(dir)
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use crate::batch::be;
 use crate::change::{Content, Cut, FoldInput, PartitionChange, Removed, SegmentChange};
 use crate::checkpoint::Epochs;
 use crate::control::Control;
@@ -63,13 +64,10 @@ pub fn fold_partition<'a>(
     let epochs = plan.epochs.clone().unwrap_or_default();
     let mut fold = Fold { plan, input, control, segments: Vec::new(), removed: Vec::new(), snapshots, epochs };
     for planned in &plan.segments {
-        let segment = fold.model_segment(planned);
+        let count = fold.segments.len();
+        fold.segments.push(fold.model_segment(planned));
         if planned.early.is_some() {
-            let count = fold.segments.len();
-            fold.segments.push(segment);
             fold.recover_segment(count, count, true)?;
-        } else {
-            fold.segments.push(segment);
         }
     }
     if plan.epochs.is_none() {
@@ -82,8 +80,7 @@ pub fn fold_partition<'a>(
 impl<'a> Fold<'a, '_> {
     fn model_segment(&self, planned: &'a PlannedSegment) -> Segment<'a> {
         let index = match &planned.index {
-            PlannedIndex::Missing => OffsetIndex::Empty,
-            PlannedIndex::Zeros => OffsetIndex::Empty,
+            PlannedIndex::Missing | PlannedIndex::Zeros => OffsetIndex::Empty,
             PlannedIndex::File(name) => OffsetIndex::File(self.plan.path.join(name)),
         };
         let change = SegmentChange {
@@ -107,8 +104,9 @@ impl<'a> Fold<'a, '_> {
         }
     }
 
-    fn refuse(&self, path: &std::path::Path, why: impl Into<String>) -> Error {
-        Error::refused(path, why, "a broker does not start on it; restore the partition from a replica or move it away")
+    fn refuse(&self, path: &std::path::Path, why: impl ToString) -> Error {
+        let hint = "a broker does not start on it; restore the partition from a replica or move it away";
+        Error::refused(path, why.to_string(), hint)
     }
 
     /// Reads the epochs of the flushed segments; step 4 adds the rest.
@@ -237,9 +235,7 @@ impl<'a> Fold<'a, '_> {
     ) -> Result<Image> {
         let epochs = &mut self.epochs;
         report.epochs.entries::<EPOCH_BYTES>(spool, |entry| {
-            let (epoch, offset) = entry.split_at(4);
-            let epoch = i32::from_be_bytes(epoch.try_into().unwrap_or_default());
-            epochs.observe(epoch, i64::from_be_bytes(offset.try_into().unwrap_or_default()));
+            epochs.observe(be!(i32, entry, 0), be!(i64, entry, 4));
             Ok(())
         })?;
         let path = &self.segments[i].path;

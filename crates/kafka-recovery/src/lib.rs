@@ -19,6 +19,9 @@
 //! Sizes are in bytes, and times in milliseconds since the Unix epoch. Memory use does not grow with the log size:
 //! about 1 MiB per thread, under 200 bytes per producer of a partition, and a few hundred bytes per segment. If no disk
 //! has space for the journal, the new indexes are kept in memory too.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod batch;
 mod change;

@@ -63,11 +63,11 @@ impl ClusterSettings {
     }
 
     /// Reads the metadata log. `node_id` selects the broker whose dynamic settings apply.
-    pub(crate) fn read(folder: &Path, node_id: &str) -> Result<Self> {
+    pub(crate) fn read(directory: &Path, node_id: &str) -> Result<Self> {
         let mut out = Self { node_id: node_id.to_owned(), ..Self::default() };
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(folder).map_err(Error::io("list", folder))? {
-            let entry = entry.map_err(Error::io("list", folder))?;
+        for entry in std::fs::read_dir(directory).map_err(Error::io("list", directory))? {
+            let entry = entry.map_err(Error::io("list", directory))?;
             names.extend(entry.file_name().into_string().ok());
         }
         names.sort();
@@ -76,7 +76,7 @@ impl ClusterSettings {
         let segments: Vec<&String> = names.iter().filter(|name| is_segment(name)).collect();
         let files = snapshot.map(|name| (name, i64::MIN)).into_iter().chain(segments.iter().map(|name| (*name, start)));
         for (name, from_offset) in files {
-            let path = folder.join(name);
+            let path = directory.join(name);
             if let Some((at, why)) = out.read_file(&path, from_offset, segments.last() == Some(&name))? {
                 out.damage = Some(format!(
                     "{} is damaged at byte {at} ({why}) and was not changed. The broker drops the metadata \
@@ -159,19 +159,18 @@ impl ClusterSettings {
 }
 
 /// Refuses a metadata directory on which a broker does not start.
-pub(crate) fn check_state_files(folder: &Path) -> Result<()> {
-    let check = |name: &str, parse: fn(&[u8]) -> std::result::Result<(), String>| {
-        let path = folder.join(name);
-        read_if_exists(&path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
-            let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the \
-                 quorum";
-            Error::refused(&path, format!("the file is unreadable ({why}), and a broker does not start on it"), hint)
-        })
-    };
-    check(EPOCHS_FILE, |bytes| Epochs::parse(bytes).map(drop))?;
-    check("quorum-state", |bytes| {
+pub(crate) fn check_state_files(directory: &Path) -> Result<()> {
+    check_file(&directory.join(EPOCHS_FILE), |bytes| Epochs::parse(bytes).map(drop))?;
+    check_file(&directory.join("quorum-state"), |bytes| {
         let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        serde_json::from_slice::<serde_json::Map<_, _>>(line).map(drop).map_err(|error| error.to_string())
+        serde_json::from_slice::<serde_json::Map<_, _>>(line).map(drop)
+    })
+}
+
+fn check_file<E: std::error::Error>(path: &Path, parse: fn(&[u8]) -> std::result::Result<(), E>) -> Result<()> {
+    let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the quorum";
+    read_if_exists(path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
+        Error::refused(path, format!("the file is unreadable ({why}), and a broker does not start on it"), hint)
     })
 }
 

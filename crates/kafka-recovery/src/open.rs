@@ -38,10 +38,10 @@ pub(crate) struct Opened {
 /// Fails, before it writes anything, if the options cannot be used. Any other error affects only its own log dir.
 pub(crate) fn open_all(options: &Options) -> Result<Opened> {
     let paths = distinct_log_dirs(options)?;
-    if let CutPolicy::Into(folder) = &options.cut {
-        paths
-            .iter()
-            .try_for_each(|dir| check_outside_log_dirs("--cut-dir", &cut_data::dir_for_log_dir(folder, dir), &paths))?;
+    if let CutPolicy::Into(directory) = &options.cut {
+        paths.iter().try_for_each(|dir| {
+            check_outside_log_dirs("--cut-dir", &cut_data::dir_for_log_dir(directory, dir), &paths)
+        })?;
     }
     let mut opened = Opened { dirs: Vec::new(), reports: Vec::new(), settings: options.settings.resolved()? };
     for path in &paths {
@@ -129,14 +129,14 @@ impl Opened {
         }
         let mut candidates = options.metadata_dir.iter().chain(paths);
         let Some(holder) = candidates.find(|dir| dir.join(METADATA_DIR).is_dir()) else { return };
-        let folder = holder.join(METADATA_DIR);
+        let directory = holder.join(METADATA_DIR);
         let node_id = self.dirs.iter().map(|open| open.dir.node_id.as_str()).find(|id| !id.is_empty());
-        let read = ClusterSettings::read(&folder, node_id.unwrap_or_default()).and_then(|cluster| {
+        let read = ClusterSettings::read(&directory, node_id.unwrap_or_default()).and_then(|cluster| {
             if let Some(damage) = cluster.damage() {
                 self.warn(holder, damage.to_owned());
             }
             self.settings.set_cluster(cluster);
-            metadata::check_state_files(&folder)
+            metadata::check_state_files(&directory)
         });
         if let Err(error) = read {
             let dropped = self.dirs.extract_if(.., |open| is_same(&open.dir.path, holder));

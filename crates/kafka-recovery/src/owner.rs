@@ -73,9 +73,9 @@ impl Owner {
         has(OTHER_READ_WRITE) || (has_group && has(GROUP_READ_WRITE))
     }
 
-    /// Fails if the broker could not write a file that this process creates in `folder`.
-    pub(crate) fn check_reproducible(self, folder: &Path) -> Result<()> {
-        if self.is_reproducible() { Ok(()) } else { Err(self.error(folder)) }
+    /// Fails if the broker could not write a file that this process creates in `directory`.
+    pub(crate) fn check_reproducible(self, directory: &Path) -> Result<()> {
+        if self.is_reproducible() { Ok(()) } else { Err(self.error(directory)) }
     }
 
     fn error(self, path: &Path) -> Error {
@@ -113,7 +113,7 @@ impl Owner {
     pub(crate) fn create_dir(self, path: &Path) -> io::Result<()> {
         std::fs::DirBuilder::new().mode(0o700).create(path)?;
         let owner = Self { mode: self.mode | 0o700, ..self };
-        File::open(path).and_then(|folder| owner.apply(&folder)).map(drop).inspect_err(|_| {
+        File::open(path).and_then(|directory| owner.apply(&directory)).map(drop).inspect_err(|_| {
             let _ = std::fs::remove_dir(path);
         })
     }

@@ -89,7 +89,7 @@ pub struct PartitionPlan {
 /// The inputs for planning one partition.
 pub(crate) struct PlanInput<'a> {
     pub(crate) log_dir: &'a LogDir,
-    pub(crate) folder: &'a PartitionFolder,
+    pub(crate) directory: &'a PartitionFolder,
     pub(crate) settings: TopicSettings,
     pub(crate) recovery_point: i64,
     pub(crate) log_start: i64,
@@ -102,18 +102,18 @@ pub(crate) struct PlanInput<'a> {
 impl<'a> PlanInput<'a> {
     pub(crate) fn new(
         log_dir: &'a LogDir,
-        folder: &'a PartitionFolder,
+        directory: &'a PartitionFolder,
         all_settings: &'a Settings,
         repair_checkpoints: bool,
     ) -> Result<Self> {
-        let key = (folder.topic.clone(), folder.partition);
+        let key = (directory.topic.clone(), directory.partition);
         let log_start = log_dir.log_starts.get(&key).copied();
-        let mut settings = all_settings.topic(&folder.topic)?;
+        let mut settings = all_settings.topic(&directory.topic)?;
         // A tiered partition needs its checkpointed log start, and the line does no harm to a local one.
-        settings.remote_storage |= log_start.is_some() && all_settings.tiering(&folder.topic) == Tiering::Unknown;
+        settings.remote_storage |= log_start.is_some() && all_settings.tiering(&directory.topic) == Tiering::Unknown;
         Ok(Self {
             log_dir,
-            folder,
+            directory,
             settings,
             recovery_point: log_dir.recovery_points.get(&key).copied().unwrap_or(0),
             log_start: log_start.unwrap_or(0),
@@ -141,11 +141,11 @@ impl PartitionPlan {
     }
 
     pub(crate) fn make(input: &PlanInput<'_>, control: &Control) -> Result<Self> {
-        let path = input.log_dir.path.join(&input.folder.name);
+        let path = input.log_dir.path.join(&input.directory.name);
         let mut files = list_files(&path)?;
         let mut plan = Self {
             path,
-            folder: input.folder.clone(),
+            folder: input.directory.clone(),
             settings: input.settings,
             recovery_point: input.recovery_point,
             log_start: input.log_start,
@@ -298,7 +298,8 @@ impl PartitionPlan {
                 self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); emptying it"));
             }
             Err(why) => {
-                epoch_check::check_allowed(input, self.segments.first().map(|segment| segment.base), &path, &why)?;
+                let first = self.segments.first().map(|segment| segment.base);
+                epoch_check::check_allowed(input, first, &path, &why.to_string())?;
                 self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); rebuilding it from all segments"));
             }
         }

@@ -22,6 +22,15 @@ const SNAPSHOT_ENTRY: usize = 46;
 /// Bytes of an entry of the transaction index.
 pub(crate) const ABORTED_ENTRY: usize = 34;
 
+/// A sequence of batches on which a broker does not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransactionError {
+    #[error("producer {0} writes outside a transaction while its transaction from offset {1} is open")]
+    StillOpen(i64, i64),
+    #[error("producer {0} ends a transaction that started at offset {1}, where another transaction also started")]
+    SharedStart(i64, i64),
+}
+
 /// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
@@ -107,13 +116,10 @@ impl Producers {
     }
 
     /// Fails if a non-transactional batch follows an open transaction of its producer. A broker does not start on that.
-    pub(crate) fn check_start(&self, delta: &ProducerDelta) -> std::result::Result<(), String> {
+    pub(crate) fn check_start(&self, delta: &ProducerDelta) -> std::result::Result<(), TransactionError> {
         let open = self.map.get(&delta.id).and_then(|producer| producer.transaction);
         match open {
-            Some(first) if delta.starts_non_transactional => Err(format!(
-                "producer {} writes outside a transaction while its transaction from offset {first} is open",
-                delta.id
-            )),
+            Some(first) if delta.starts_non_transactional => Err(TransactionError::StillOpen(delta.id, first)),
             _ => Ok(()),
         }
     }
@@ -122,7 +128,7 @@ impl Producers {
     pub(crate) fn apply_transaction(
         &mut self,
         event: TransactionEvent,
-    ) -> std::result::Result<Option<[u8; ABORTED_ENTRY]>, String> {
+    ) -> std::result::Result<Option<[u8; ABORTED_ENTRY]>, TransactionError> {
         let Some(producer) = self.map.get_mut(&event.producer_id) else {
             return Ok(None);
         };
@@ -138,11 +144,7 @@ impl Producers {
         };
         let other = self.open.iter().find(|entry| *entry.1 != event.producer_id).map(|entry| *entry.0);
         if self.open.remove(&first).is_none() {
-            return Err(format!(
-                "producer {} ends a transaction that started at offset {first}, where another transaction also \
-                     started",
-                event.producer_id
-            ));
+            return Err(TransactionError::SharedStart(event.producer_id, first));
         }
         if event.kind == TransactionKind::Commit {
             return Ok(None);

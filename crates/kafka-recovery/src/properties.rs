@@ -50,13 +50,7 @@ impl Properties {
     pub fn resolve(&mut self, keys: &[&str]) -> Result<()> {
         for key in keys {
             let Some(at) = self.0.iter().rposition(|entry| entry.key == *key) else { continue };
-            let value = &self.0[at].value;
-            self.0[at].value = placeholders::resolve(value, self).map_err(|why| {
-                Error::setting(
-                    format!("{key}={value}"),
-                    format!("{why}; correct that, or give a copy of the file with the plain value"),
-                )
-            })?;
+            self.0[at].value = placeholders::resolve(key, &self.0[at].value, self)?;
         }
         Ok(())
     }

@@ -45,20 +45,20 @@ pub(crate) fn apply(
 }
 
 /// Renames the pending files. A missing one was renamed by an earlier run.
-pub(crate) fn finish_pending(folder: &Path, pending: &[(String, String)]) -> Result<()> {
+pub(crate) fn finish_pending(directory: &Path, pending: &[(String, String)]) -> Result<()> {
     for (temporary, name) in pending {
-        match std::fs::rename(folder.join(temporary), folder.join(name)) {
+        match std::fs::rename(directory.join(temporary), directory.join(name)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            other => other.map_err(Error::io("rename", &folder.join(temporary)))?,
+            other => other.map_err(Error::io("rename", &directory.join(temporary)))?,
         }
     }
     Ok(())
 }
 
 /// Removes the pending files of a repair that failed.
-pub(crate) fn discard_pending(folder: &Path, pending: &[(String, String)]) {
+pub(crate) fn discard_pending(directory: &Path, pending: &[(String, String)]) {
     for (temporary, _) in pending {
-        let _ = remove(&folder.join(temporary));
+        let _ = remove(&directory.join(temporary));
     }
 }
 
@@ -110,9 +110,9 @@ fn truncate(path: &Path, expected: u64, length: u64) -> Result<()> {
     file.set_len(length).map_err(Error::io("truncate", path))
 }
 
-/// Writes a temporary file in `folder` and, unless it is pending, renames it to `name`.
-pub(crate) fn write(folder: &Path, name: &str, data: &Data<'_>, owner: Owner, mode: CommitMode) -> Result<()> {
-    let temporary = folder.join(format!("{name}{TEMP_SUFFIX}"));
+/// Writes a temporary file in `directory` and, unless it is pending, renames it to `name`.
+pub(crate) fn write(directory: &Path, name: &str, data: &Data<'_>, owner: Owner, mode: CommitMode) -> Result<()> {
+    let temporary = directory.join(format!("{name}{TEMP_SUFFIX}"));
     let file = owner.create_for_broker(&temporary)?;
     let fill = || {
         data.read(|at, part| file.write_all_at(part, at).map_err(Error::io("write", &temporary)))?;
@@ -122,14 +122,14 @@ pub(crate) fn write(folder: &Path, name: &str, data: &Data<'_>, owner: Owner, mo
         if mode != CommitMode::Immediate {
             file.sync_all().map_err(Error::io("flush", &temporary))?;
         }
-        if mode == CommitMode::Pending { Ok(()) } else { rename(&temporary, &folder.join(name)) }
+        if mode == CommitMode::Pending { Ok(()) } else { rename(&temporary, &directory.join(name)) }
     };
     fill().inspect_err(|_| drop(remove(&temporary)))
 }
 
 /// Replaces a file durably: flushes it, renames it and flushes the directory.
-pub(crate) fn replace(folder: &Path, name: &str, text: &str, owner: Owner) -> Result<()> {
-    let owner = owner.or_of(std::fs::metadata(folder.join(name)).ok().as_ref());
-    write(folder, name, &Data::Bytes(text.as_bytes()), owner, CommitMode::Flushed)?;
-    sync_dir(folder)
+pub(crate) fn replace(directory: &Path, name: &str, text: &str, owner: Owner) -> Result<()> {
+    let owner = owner.or_of(std::fs::metadata(directory.join(name)).ok().as_ref());
+    write(directory, name, &Data::Bytes(text.as_bytes()), owner, CommitMode::Flushed)?;
+    sync_dir(directory)
 }

@@ -97,12 +97,12 @@ pub struct PartitionReport {
 
 impl PartitionReport {
     /// Creates an empty report.
-    pub(crate) fn new(folder: &PartitionFolder) -> Self {
+    pub(crate) fn new(directory: &PartitionFolder) -> Self {
         Self {
-            folder: folder.name.clone(),
-            topic: folder.topic.clone(),
-            partition: folder.partition,
-            kind: folder.kind,
+            folder: directory.name.clone(),
+            topic: directory.topic.clone(),
+            partition: directory.partition,
+            kind: directory.kind,
             state: PartitionState::Recovered,
             log_start: 0,
             log_end: 0,

@@ -114,9 +114,9 @@ fn start_dir(mut open: OpenDir, name: &str, options: &Options, space: &Arc<Space
 /// Partitions that are current in more than one log dir; a broker does not start on them.
 fn duplicates(dirs: &[OpenDir]) -> BTreeMap<(String, i32), usize> {
     let mut counts = BTreeMap::new();
-    let folders = dirs.iter().flat_map(|open| &open.dir.folders).filter(|folder| folder.kind == FolderKind::Current);
-    for folder in folders {
-        *counts.entry((folder.topic.clone(), folder.partition)).or_insert(0) += 1;
+    let current = dirs.iter().flat_map(|open| &open.dir.folders).filter(|dir| dir.kind == FolderKind::Current);
+    for dir in current {
+        *counts.entry((dir.topic.clone(), dir.partition)).or_insert(0) += 1;
     }
     counts.retain(|_, count| *count > 1);
     counts
@@ -143,7 +143,7 @@ impl Recovery<'_> {
         for run in runs {
             run.counters.partitions_total.store(run.dir().folders.len() as u64, Ordering::Relaxed);
         }
-        let planned: Vec<_> = pool.install(|| all.par_iter().map(|(i, folder)| self.plan(&runs[*i], folder)).collect());
+        let planned: Vec<_> = pool.install(|| all.par_iter().map(|(i, dir)| self.plan(&runs[*i], dir)).collect());
         let mut reports: Vec<Vec<PartitionReport>> = runs.iter().map(|_| Vec::new()).collect();
         let (mut tasks, mut owners, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
         for ((i, _), planned) in all.iter().zip(planned) {
@@ -172,34 +172,27 @@ impl Recovery<'_> {
         out
     }
 
-    fn plan<'a>(&'a self, run: &'a DirRun, folder: &'a PartitionFolder) -> Planned<'a> {
-        let planned = match self.try_plan(run, folder) {
-            Ok(planned) => planned,
-            Err(error) => {
-                let errors = vec![error.to_string()];
-                Planned::Done(Box::new(PartitionReport {
-                    state: state_of(&error),
-                    errors,
-                    ..PartitionReport::new(folder)
-                }))
-            }
-        };
+    fn plan<'a>(&'a self, run: &'a DirRun, dir: &'a PartitionFolder) -> Planned<'a> {
+        let planned = self.try_plan(run, dir).unwrap_or_else(|error| {
+            let (state, errors) = (state_of(&error), vec![error.to_string()]);
+            Planned::Done(Box::new(PartitionReport { state, errors, ..PartitionReport::new(dir) }))
+        });
         if let Planned::Done(report) = &planned {
             run.counters.finished(report.state);
         }
         planned
     }
 
-    fn try_plan<'a>(&'a self, run: &'a DirRun, folder: &'a PartitionFolder) -> Result<Planned<'a>> {
-        let path = run.dir().path.join(&folder.name);
-        let input = PlanInput::new(run.dir(), folder, self.settings, self.options.repair_checkpoints)?;
-        if folder.kind == FolderKind::Delete {
+    fn try_plan<'a>(&'a self, run: &'a DirRun, dir: &'a PartitionFolder) -> Result<Planned<'a>> {
+        let path = run.dir().path.join(&dir.name);
+        let input = PlanInput::new(run.dir(), dir, self.settings, self.options.repair_checkpoints)?;
+        if dir.kind == FolderKind::Delete {
             return self.check_deleted(run, &input).map(|report| Planned::Done(Box::new(report)));
         }
         run.control.check().map_err(|error| crate::segment::read_error(error, &path))?;
-        self.check_duplicates(run, folder, &path)?;
+        self.check_duplicates(run, dir, &path)?;
         let inputs = describe_inputs(&input.settings, self.rules);
-        if let Some(entry) = run.resumable.partitions.get(&folder.name)
+        if let Some(entry) = run.resumable.partitions.get(&dir.name)
             && entry.inputs == inputs
             && entry.fits(&input)
             && entry.folder == fingerprint_dir(&path, &entry.pending)?
@@ -220,7 +213,7 @@ impl Recovery<'_> {
     fn check_deleted(&self, run: &DirRun, input: &PlanInput<'_>) -> Result<PartitionReport> {
         let plan = PartitionPlan::make(input, &run.control.uncounted())?;
         self.remove_leftovers(run, &plan)?;
-        let mut report = PartitionReport { state: PartitionState::Skipped, ..PartitionReport::new(input.folder) };
+        let mut report = PartitionReport { state: PartitionState::Skipped, ..PartitionReport::new(input.directory) };
         if plan.epochs.is_none() {
             check_writable(&plan.path)?;
             if !self.options.check {
@@ -247,21 +240,19 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn check_duplicates(&self, run: &DirRun, folder: &PartitionFolder, path: &Path) -> Result<()> {
+    fn check_duplicates(&self, run: &DirRun, dir: &PartitionFolder, path: &Path) -> Result<()> {
         let has_sibling = |kind| {
-            let same =
-                |f: &&PartitionFolder| f.topic == folder.topic && f.partition == folder.partition && f.kind == kind;
-            run.dir().folders.iter().any(|other| same(&other) && other.name != folder.name)
+            let same = |f: &&PartitionFolder| f.topic == dir.topic && f.partition == dir.partition && f.kind == kind;
+            run.dir().folders.iter().any(|other| same(&other) && other.name != dir.name)
         };
-        if folder.kind == FolderKind::Future && has_sibling(FolderKind::Current) {
+        if dir.kind == FolderKind::Future && has_sibling(FolderKind::Current) {
             return Err(Error::refused(
                 path,
                 "the future replica is in the same log dir as the current one, so a broker does not start",
                 "remove the -future directory; the broker will move the replica again",
             ));
         }
-        if folder.kind == FolderKind::Current && self.duplicates.contains_key(&(folder.topic.clone(), folder.partition))
-        {
+        if dir.kind == FolderKind::Current && self.duplicates.contains_key(&(dir.topic.clone(), dir.partition)) {
             return Err(Error::refused(
                 path,
                 "the same partition also exists in another log dir, so a broker does not start",
@@ -323,9 +314,8 @@ impl Recovery<'_> {
         run.journal.leave_full_disk()?;
         finish::seal(run.dir(), run.open.owner, partitions, |partition| {
             let PartitionReport { folder: name, topic, partition, kind, .. } = partition;
-            let folder =
-                PartitionFolder { name: name.clone(), topic: topic.clone(), partition: *partition, kind: *kind };
-            PlanInput::new(run.dir(), &folder, self.settings, false).is_ok_and(|input| input.settings.remote_storage)
+            let dir = PartitionFolder { name: name.clone(), topic: topic.clone(), partition: *partition, kind: *kind };
+            PlanInput::new(run.dir(), &dir, self.settings, false).is_ok_and(|input| input.settings.remote_storage)
         })
     }
 }

@@ -6,8 +6,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::error::{Error, Result};
@@ -50,13 +51,9 @@ impl Scratch {
     pub(crate) fn resume(&self, file: File, end: u64) -> Result<()> {
         let disk = self.space.disk(&self.path)?;
         let stays = file.set_len(end).is_ok() && self.space.take_scratch(disk, end);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         *state = State { location: Location::LogDir, file: Some(Arc::new(file)), disk: stays.then_some(disk), end };
         if stays { Ok(()) } else { self.relocate(&mut state) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -65,12 +62,12 @@ impl Scratch {
 
     /// Whether the content would survive this process.
     pub(crate) fn is_in_log_dir(&self) -> bool {
-        self.lock().location == Location::LogDir
+        self.state.lock().location == Location::LogDir
     }
 
     /// Appends `bytes`, after `header` if the file is empty, and returns their position.
     pub(crate) fn append(&self, header: &[u8], bytes: &[u8]) -> Result<u64> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.end == 0 {
             self.write_or_relocate(&mut state, header)?;
         }
@@ -80,13 +77,13 @@ impl Scratch {
     }
 
     pub(crate) fn read(&self, at: u64, into: &mut [u8]) -> Result<()> {
-        let file = self.lock().file.clone().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof));
+        let file = self.state.lock().file.clone().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof));
         file.and_then(|file| file.read_exact_at(into, at)).map_err(Error::io("read the journal", &self.path))
     }
 
     /// Moves the file and frees its space if its disk is nearly full.
     pub(crate) fn leave_full_disk(&self) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.disk {
             Some(disk) if !self.space.take_scratch(disk, 0) => self.relocate(&mut state),
             _ => Ok(()),
@@ -148,12 +145,12 @@ impl Scratch {
     }
 
     fn copy_to(&self, location: Location, from: &State) -> io::Result<State> {
-        let folder = match location {
+        let directory = match location {
             Location::LogDir => self.path.parent().map(Path::to_path_buf),
             Location::Temporary => Some(std::env::temp_dir()),
             Location::Memory => None,
         };
-        let disk = folder.map(|folder| self.space.disk(&folder)).transpose().map_err(io::Error::other)?;
+        let disk = directory.map(|directory| self.space.disk(&directory)).transpose().map_err(io::Error::other)?;
         self.with_reserved_space(disk, from.end, || {
             let mut file = match location {
                 Location::LogDir => self.owner.create_file(&self.path).map_err(io::Error::other)?,

@@ -8,7 +8,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
 use crate::files::freed_by_removing;
@@ -93,18 +94,14 @@ impl Space {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Account>> {
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with_account<T>(&self, disk: Disk, update: impl FnOnce(&mut Account) -> T) -> T {
-        update(self.lock().entry(disk.device).or_default())
+        update(self.accounts.lock().entry(disk.device).or_default())
     }
 
     /// The disk that holds `path`. The first call for a disk reads its free space.
     pub(crate) fn disk(&self, path: &Path) -> Result<Disk> {
         let device = std::fs::metadata(path).map_err(Error::io("read the metadata of", path))?.dev();
-        let block = match self.lock().entry(device) {
+        let block = match self.accounts.lock().entry(device) {
             Entry::Occupied(account) => account.get().block,
             Entry::Vacant(slot) => {
                 let stat =
@@ -148,7 +145,7 @@ impl Space {
 
     /// Takes the space for a repair, or defers the repair and returns false.
     pub(crate) fn take_or_defer(&self, demands: &[Demand]) -> bool {
-        let mut accounts = self.lock();
+        let mut accounts = self.accounts.lock();
         let has_margin = |demand: &Demand| {
             let written = demands.iter().filter(|other| other.disk == demand.disk).map(|other| other.written).sum();
             accounts.get(&demand.disk.device).is_some_and(|account| self.has_margin(account, written))

@@ -191,9 +191,9 @@ impl FileSpool {
     /// # Errors
     /// When no temporary file can be made.
     pub fn unnamed() -> Result<Self> {
-        let folder = std::env::temp_dir();
+        let directory = std::env::temp_dir();
         for attempt in 0..16 {
-            let path = folder.join(format!("trimtab-recovery-{}-{attempt}", std::process::id()));
+            let path = directory.join(format!("trimtab-recovery-{}-{attempt}", std::process::id()));
             let file = match File::options().read(true).write(true).create_new(true).open(&path) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => continue,
                 other => other.map_err(Error::io("create a temporary file", &path))?,
@@ -202,7 +202,7 @@ impl FileSpool {
             return Ok(Self { file, path, end: Mutex::new(0) });
         }
         Err(Error::setting(
-            format!("temporary directory {}", folder.display()),
+            format!("temporary directory {}", directory.display()),
             "too many leftovers named trimtab-recovery-*; remove them",
         ))
     }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::{Span, field, info_span};
 
 use crate::change::{FoldInput, PartitionChange, PreparedReplay, Verified};
-use crate::dir_run::{DirRun, lock};
+use crate::dir_run::DirRun;
 use crate::discover::FolderKind;
 use crate::error::{Error, Result};
 use crate::fold::fold_partition;
@@ -195,7 +195,7 @@ impl<'a> Task<'a> {
 
     fn fail(&self, error: Error) {
         self.run.record_failure(&error);
-        lock(&self.errors).push(error);
+        self.errors.lock().push(error);
     }
 
     fn verify(&self, job: &SegmentJob, verifier: &dyn Verifier) -> Result<()> {
@@ -206,15 +206,15 @@ impl<'a> Task<'a> {
                 counters.bytes_remembered.fetch_add(report.identity.size, Ordering::Relaxed);
                 counters.segments_remembered.fetch_add(1, Ordering::Relaxed);
                 counters.segments.fetch_add(1, Ordering::Relaxed);
-                lock(&self.segments).insert(job.base_offset, report.clone());
+                self.segments.lock().insert(job.base_offset, report.clone());
                 return Ok(());
             }
         }
-        let span = info_span!(parent: &*lock(&self.span), "verify segment", trimtab.segment = job.base_offset);
+        let span = info_span!(parent: &*self.span.lock(), "verify segment", trimtab.segment = job.base_offset);
         let report = span.in_scope(|| verifier.verify(job, &self.run.journal, &self.run.control))?;
         self.run.journal.record_segment(job, &report)?;
         counters.segments.fetch_add(1, Ordering::Relaxed);
-        lock(&self.segments).insert(job.base_offset, report);
+        self.segments.lock().insert(job.base_offset, report);
         Ok(())
     }
 
@@ -229,35 +229,35 @@ impl<'a> Task<'a> {
         let path = self.plan.path.join(&segment.log);
         let trusted = TrustedSegment { path, base, size: segment.size, index };
         let found = trusted.replay(from, None, &self.run.journal, &self.run.control.uncounted())?;
-        lock(&self.replays).insert(base, (from, found));
+        self.replays.lock().insert(base, (from, found));
         Ok(())
     }
 
     /// Folds and repairs the partition after all its jobs are done. Returns `None` if the repair is deferred.
     fn complete(&self, verifier: &dyn Verifier, phase: RepairPhase) -> Option<PartitionReport> {
-        let span = lock(&self.span).clone();
+        let span = self.span.lock().clone();
         let report = span.in_scope(|| {
             self.build_report(phase).inspect(|report| verifier.partition_done(&self.run.dir().path, report))
         })?;
         span.record("trimtab.log_end", report.log_end);
         span.record("trimtab.state", field::debug(report.state));
-        *lock(&self.span) = Span::none();
-        lock(&self.segments).clear();
-        lock(&self.replays).clear();
+        *self.span.lock() = Span::none();
+        self.segments.lock().clear();
+        self.replays.lock().clear();
         Some(report)
     }
 
     fn build_report(&self, phase: RepairPhase) -> Option<PartitionReport> {
         let mut report = self.initial_report();
-        if lock(&self.errors).is_empty() {
+        if self.errors.lock().is_empty() {
             match self.fold_and_repair(&mut report, phase) {
                 Ok(true) => {}
                 Ok(false) => return None,
                 Err(error) => self.fail(error),
             }
         }
-        let mut errors = std::mem::take(&mut *lock(&self.errors));
-        report.unverified = std::mem::take(&mut *lock(&self.unverified));
+        let mut errors = std::mem::take(&mut *self.errors.lock());
+        report.unverified = std::mem::take(&mut *self.unverified.lock());
         report.unverified.sort_unstable();
         if !report.unverified.is_empty() {
             // Report all unverified segments in one message.
@@ -278,7 +278,7 @@ impl<'a> Task<'a> {
     /// Returns false if the repair is deferred.
     fn fold_and_repair(&self, report: &mut PartitionReport, phase: RepairPhase) -> Result<bool> {
         let spool: &dyn Spool = &self.run.journal;
-        let (verified, replays) = (lock(&self.segments).clone(), lock(&self.replays).clone());
+        let (verified, replays) = (self.segments.lock().clone(), self.replays.lock().clone());
         let input = FoldInput {
             verified: verified.into_iter().map(|(base, report)| (base, Verified { report, spool })).collect(),
             replays: replays
@@ -446,13 +446,13 @@ pub(crate) fn run_jobs(
             let task = &tasks[index];
             if let Err(error) = result {
                 if let (Error::Stopped(_), Job::Verify { job, .. }) = (&error, job) {
-                    lock(&task.unverified).push(job.base_offset);
+                    task.unverified.lock().push(job.base_offset);
                 }
                 task.fail(error);
             }
             if task.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
                 let report = task.complete(verifier, RepairPhase::First);
-                if let Some(slot) = lock(&reports).get_mut(index) {
+                if let Some(slot) = reports.lock().get_mut(index) {
                     *slot = report;
                 }
             }
@@ -468,7 +468,7 @@ pub(crate) fn run_jobs(
         }
         one_thread();
     });
-    let reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let reports = reports.into_inner();
     for task in tasks {
         if let Err(error) = task.run.journal.leave_full_disk() {
             task.fail(error);

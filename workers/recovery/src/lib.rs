@@ -11,6 +11,8 @@
 //! 6. `outcomes.rs` builds the events for the audit log at the end of the run.
 //!
 //! `progress.rs` publishes the run's progress for the console.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility.
 
 mod compat;
 mod job;

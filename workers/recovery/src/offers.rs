@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use parking_lot::MutexGuard;
 use tracing::{Span, warn};
 use trimtab_bus::BusError;
 use trimtab_events::{Event, Invalid, RecoveryReport, RecoverySegment, RecoveryWork};
@@ -16,8 +17,8 @@ use uuid::Uuid;
 use crate::job::file_seen;
 use crate::lane::LogDirLane;
 use crate::remote::RemoteWorkers;
-use crate::schedule::{Offer, lock};
-use crate::verifier::{Permit, SegmentVerifier};
+use crate::schedule::Offer;
+use crate::verifier::{POLL_INTERVAL, Permit, SegmentVerifier};
 
 /// The timeout for publishing one offer.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,8 +53,8 @@ impl SegmentVerifier {
         remote: &'a RemoteWorkers,
         job: &SegmentJob,
     ) -> Option<(&'a LogDirLane, RecoverySegment)> {
-        let folder = job.path.parent()?;
-        let log_dir = remote.lanes.iter().find(|lane| Some(lane.dir.as_path()) == folder.parent())?;
+        let partition_dir = job.path.parent()?;
+        let log_dir = remote.lanes.iter().find(|lane| Some(lane.dir.as_path()) == partition_dir.parent())?;
         let text = |name: Option<&std::ffi::OsStr>| name.and_then(|name| name.to_str()).map(str::to_owned);
         let seen = file_seen(FileIdentity::read(&job.path).ok()?)?;
         let disk = rustix::fs::statvfs(&log_dir.dir).ok()?;
@@ -64,7 +65,7 @@ impl SegmentVerifier {
         let mut segment = RecoverySegment {
             id: Uuid::nil(),
             lane: log_dir.lane.clone(),
-            folder: text(folder.file_name())?,
+            folder: text(partition_dir.file_name())?,
             file: text(job.path.file_name())?,
             base_offset: job.base_offset,
             index_interval_bytes: job.index_interval_bytes,
@@ -84,7 +85,7 @@ impl SegmentVerifier {
         id: Uuid,
         control: &Control,
     ) -> trimtab_recovery::Result<Option<Permit<'_>>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             control.proceed()?;
             if let Some(permit) = self.try_take_permit(&mut state) {
@@ -99,7 +100,7 @@ impl SegmentVerifier {
             if self.local_threads == 0 && bus_paused {
                 return Ok(Some(Permit(None)));
             }
-            state = self.wait_idle(state);
+            self.wait_idle(&mut state);
         }
     }
 
@@ -123,7 +124,7 @@ impl SegmentVerifier {
             Ok(())
         });
         if let Err(why) = published {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             if !state.bus_paused() {
                 warn!(
                     why = why.to_string(),
@@ -144,7 +145,7 @@ impl SegmentVerifier {
         control: &Control,
         counted: &mut u64,
     ) -> trimtab_recovery::Result<OfferResult<'_>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             let (bus_paused, no_thread_idle) = (state.bus_paused(), state.idle == 0);
             let mut result = None;
@@ -158,9 +159,7 @@ impl SegmentVerifier {
                 if answer.as_ref().is_some_and(|report| report.state == RecoveryWork::Void) && !bus_paused {
                     *offer = Offer::new();
                     state.unstarted += 1;
-                    drop(state);
-                    self.publish_offer(remote, segment);
-                    state = lock(&self.state);
+                    MutexGuard::unlocked(&mut state, || self.publish_offer(remote, segment));
                     continue;
                 }
                 result = answer.map(|report| OfferResult::Answer(Box::new(report)));
@@ -184,7 +183,7 @@ impl SegmentVerifier {
                 }
                 return self.wait_for_permit(control).map(OfferResult::Local);
             }
-            state = self.wait_for_change(state);
+            self.changed.wait_for(&mut state, POLL_INTERVAL);
         }
     }
 
@@ -218,10 +217,10 @@ impl SegmentVerifier {
                 self.metrics.verified("worker");
                 Ok(Ok(found))
             }
-            Err((kind, why)) => {
-                let path = job.path.display();
+            Err(rejection) => {
+                let (path, why) = (job.path.display(), rejection.to_string());
                 warn!(segment = %path, worker = report.worker, why, "cannot use a worker's report; verifying locally");
-                self.metrics.refused(kind);
+                self.metrics.refused(rejection.label());
                 control.uncount(counted);
                 self.wait_for_permit(control).map(Err)
             }

@@ -37,10 +37,9 @@ pub fn outcomes(
     let mut all = Vec::new();
     for dir in &report.dirs {
         let Some(log_dir) = lanes.iter().find(|lane| lane.dir == dir.path) else { continue };
-        for partition in &dir.partitions {
-            all.push(partition_outcome(run, ended_ms, dir, partition, &log_dir.lane, trace_of(dir, partition)));
-        }
-        all.push(dir_outcome(run, ended_ms, dir, &log_dir.lane));
+        let of_dir = dir_outcome(run, ended_ms, dir, &log_dir.lane);
+        all.extend(dir.partitions.iter().map(|one| partition_outcome(&of_dir, one, trace_of(dir, one))));
+        all.push(of_dir);
     }
     all
 }
@@ -54,14 +53,7 @@ fn truncate_messages(all: &[String]) -> Vec<String> {
     listed
 }
 
-fn partition_outcome(
-    run: &Run,
-    ended_ms: i64,
-    dir: &DirReport,
-    partition: &PartitionReport,
-    lane: &str,
-    trace_id: String,
-) -> RecoveryOutcome {
+fn partition_outcome(of_dir: &RecoveryOutcome, partition: &PartitionReport, trace_id: String) -> RecoveryOutcome {
     let cuts = partition.cuts.iter().map(|cut| (cut.segment, cut.at_byte, cut.bytes, &cut.why));
     let removed = partition.removed.iter().map(|removed| (removed.segment, 0, removed.bytes, &removed.why));
     let listed = cuts.chain(removed).take(MAX_LISTED).map(|(segment, from_byte, bytes, why)| RecoveryCut {
@@ -72,10 +64,6 @@ fn partition_outcome(
     });
     let done = partition.state == PartitionState::Recovered;
     RecoveryOutcome {
-        run: run.id,
-        lane: lane.to_owned(),
-        host: run.host.clone(),
-        log_dir: dir.path.display().to_string(),
         folder: Some(partition.folder.clone()),
         state: match partition.state {
             PartitionState::Recovered => RecoveryState::Recovered,
@@ -89,13 +77,11 @@ fn partition_outcome(
         segments: (partition.unflushed_segments + partition.early.len()) as u64,
         cut_bytes: partition.lost_bytes(),
         cuts: listed.collect(),
-        cut_folder: dir.cut_folder.as_ref().filter(|_| partition.lost_bytes() > 0).map(|p| p.display().to_string()),
+        cut_folder: of_dir.cut_folder.clone().filter(|_| partition.lost_bytes() > 0),
         warnings: truncate_messages(&partition.warnings),
         errors: truncate_messages(&partition.errors),
-        started_ms: run.started_ms,
-        ended_ms,
-        finisher: run.finisher.clone(),
         trace_id,
+        ..of_dir.clone()
     }
 }
 
@@ -118,7 +104,7 @@ fn dir_outcome(run: &Run, ended_ms: i64, dir: &DirReport, lane: &str) -> Recover
         segments: dir.partitions.iter().map(|p| (p.unflushed_segments + p.early.len()) as u64).sum(),
         cut_bytes: dir.partitions.iter().map(PartitionReport::lost_bytes).sum(),
         cuts: Vec::new(),
-        cut_folder: dir.cut_folder.as_ref().map(|folder| folder.display().to_string()),
+        cut_folder: dir.cut_folder.as_ref().map(|path| path.display().to_string()),
         warnings: truncate_messages(&dir.warnings),
         errors: truncate_messages(&dir.errors),
         started_ms: run.started_ms,

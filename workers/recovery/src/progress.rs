@@ -117,9 +117,9 @@ impl ProgressStore {
                 let documents = store.list(BUCKET, "", None, MAX_DIRS).await?;
                 documents.into_iter().map(|document| document.value).collect()
             }
-            ProgressStore::Folder(folder) => {
-                let folder = folder.clone();
-                tokio::task::spawn_blocking(move || read_files(&folder)).await.unwrap_or_default()
+            ProgressStore::Folder(directory) => {
+                let directory = directory.clone();
+                tokio::task::spawn_blocking(move || read_files(&directory)).await.unwrap_or_default()
             }
         };
         Ok(texts.iter().filter_map(|text| serde_json::from_slice(text).ok()).collect())
@@ -129,16 +129,16 @@ impl ProgressStore {
         let text = serde_json::to_vec(progress)?;
         match self {
             ProgressStore::Store(store) => Ok(store.put(BUCKET, key, &text, Expect::Anything).await.map(drop)?),
-            ProgressStore::Folder(folder) => {
-                let (folder, name) = (folder.clone(), format!("{key}.json"));
-                Ok(tokio::task::spawn_blocking(move || replace_file(&folder, &name, &text)).await??)
+            ProgressStore::Folder(directory) => {
+                let (directory, name) = (directory.clone(), format!("{key}.json"));
+                Ok(tokio::task::spawn_blocking(move || replace_file(&directory, &name, &text)).await??)
             }
         }
     }
 }
 
-fn read_files(folder: &Path) -> Vec<Vec<u8>> {
-    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
+fn read_files(directory: &Path) -> Vec<Vec<u8>> {
+    let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
     let paths =
         entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "json"));
     let small =
@@ -147,11 +147,11 @@ fn read_files(folder: &Path) -> Vec<Vec<u8>> {
 }
 
 /// Replaces a file atomically. It is not synced, because progress is meaningless after a crash.
-fn replace_file(folder: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    let temporary = folder.join(format!("{name}.new"));
+fn replace_file(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    let temporary = directory.join(format!("{name}.new"));
     std::fs::write(&temporary, text)?;
-    std::fs::rename(&temporary, folder.join(name))
+    std::fs::rename(&temporary, directory.join(name))
 }
 
 /// Publishes the progress of a run in the background.
@@ -175,7 +175,7 @@ impl ProgressReporter {
     pub fn progress(&self, dirs: &[DirProgress]) {
         let now_ms = self.clock.now_ms();
         let all = dirs.iter().map(|dir| {
-            let stand = LogDirProgress {
+            let progress = LogDirProgress {
                 phase: dir.phase.to_owned(),
                 bytes: dir.bytes.into(),
                 segments: dir.segments.into(),
@@ -185,14 +185,14 @@ impl ProgressReporter {
                 seconds_left: dir.seconds_left,
                 ..self.empty_progress()
             };
-            self.build_document(&dir.path, stand, now_ms)
+            self.build_document(&dir.path, progress, now_ms)
         });
         let _ = self.updates.send(all.collect());
     }
 
-    fn build_document(&self, dir: &Path, stand: LogDirProgress, at_ms: i64) -> RecoveryProgress {
+    fn build_document(&self, dir: &Path, progress: LogDirProgress, at_ms: i64) -> RecoveryProgress {
         let (run, host) = (self.run.id, self.run.host.clone());
-        RecoveryProgress { run, host, log_dir: dir.display().to_string(), state: None, stand, at_ms }
+        RecoveryProgress { run, host, log_dir: dir.display().to_string(), state: None, stand: progress, at_ms }
     }
 
     fn empty_progress(&self) -> LogDirProgress {
@@ -218,9 +218,9 @@ impl ProgressReporter {
             let name = dir.path.display().to_string();
             let latest = last.iter().find(|latest| latest.log_dir == name).map(|latest| latest.stand.clone());
             let latest = latest.unwrap_or_else(|| self.empty_progress());
-            let stand =
+            let progress =
                 LogDirProgress { phase: "done".to_owned(), errors: first_errors(dir), seconds_left: None, ..latest };
-            RecoveryProgress { state: Some(state_name(dir)), ..self.build_document(&dir.path, stand, now_ms) }
+            RecoveryProgress { state: Some(state_name(dir)), ..self.build_document(&dir.path, progress, now_ms) }
         });
         let _ = self.updates.send(ended.collect());
         drop(self.updates);

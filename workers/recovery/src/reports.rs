@@ -6,15 +6,42 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use trimtab_bus::{BusError, Delivery, Role};
-use trimtab_events::{Body, RecoveryReport, RecoverySegment, RecoveryWork};
+use trimtab_events::{Body, FileSeen, RecoveryReport, RecoverySegment, RecoveryWork};
 use trimtab_recovery::{FileIdentity, ScanEnd, SegmentJob, SegmentReport, Spool};
 
 use crate::job::file_seen;
 use crate::lane::LogDirLane;
 use crate::remote::RemoteWorkers;
-use crate::schedule::{Schedule, lock};
-use crate::side_file;
+use crate::schedule::Schedule;
+use crate::side_file::{self, SideError};
 use crate::verifier::SegmentVerifier;
+
+/// Why a worker's report is not used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("{0}")]
+    Failed(String),
+    #[error(transparent)]
+    Unreadable(trimtab_recovery::Error),
+    #[error("the report is about {0:?}, but the file is {1:?}")]
+    OtherFile(Option<FileSeen>, FileIdentity),
+    #[error(transparent)]
+    SideFile(#[from] SideError),
+    #[error("the worker found the segment damaged at byte {0}")]
+    Damage(u64),
+}
+
+impl Rejection {
+    /// The label in the metric.
+    pub(crate) fn label(&self) -> &'static str {
+        match self {
+            Rejection::Failed(_) => "failed",
+            Rejection::Unreadable(_) | Rejection::OtherFile(..) => "other-file",
+            Rejection::SideFile(_) => "side-file",
+            Rejection::Damage(_) => "damage",
+        }
+    }
+}
 
 impl SegmentVerifier {
     /// Receives the workers' reports until `stop`. If there is a bus, run it concurrently with the recovery.
@@ -43,20 +70,18 @@ impl SegmentVerifier {
 
     async fn handle_delivery(&self, remote: &RemoteWorkers, delivery: Delivery) {
         let Delivery { event, settle, .. } = delivery;
-        let read = match event {
-            Ok(event) => match remote.trusted.check(&event) {
-                Ok(()) => event.body().map_err(|e| e.to_string()),
-                Err(e) => Err(e.to_string()),
-            },
-            Err(malformed) => Err(malformed.why),
-        };
+        let read = event.map_err(|malformed| anyhow::Error::msg(malformed.why)).and_then(|event| {
+            remote.trusted.check(&event)?;
+            Ok(event.body()?)
+        });
         let acknowledged = match read {
             Ok(Body::RecoveryReport(report)) => {
                 self.apply_report(report);
                 settle.done().await
             }
             Ok(_) => settle.dead("a recovery coordinator accepts only segment reports".to_owned()).await,
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 warn!(why, "rejected a report from a recovery worker");
                 self.metrics.refused("not-believed");
                 settle.dead(why).await
@@ -69,7 +94,7 @@ impl SegmentVerifier {
 
     /// Applies a trusted report to its offer and wakes the waiting thread.
     fn apply_report(&self, report: RecoveryReport) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let Schedule { offers, unstarted, .. } = &mut *state;
         let Some(offer) = offers.get_mut(&report.job) else {
             debug!(job = %report.job, worker = report.worker, "ignoring a report without an open offer");
@@ -92,7 +117,7 @@ impl SegmentVerifier {
         self.changed.notify_all();
     }
 
-    /// Checks a worker's report and imports its images into `spool`. An error has the metric label and the cause.
+    /// Checks a worker's report and imports its images into `spool`.
     pub(crate) fn import_report(
         &self,
         log_dir: &LogDirLane,
@@ -100,26 +125,24 @@ impl SegmentVerifier {
         segment: &RecoverySegment,
         report: &RecoveryReport,
         spool: &dyn Spool,
-    ) -> Result<SegmentReport, (&'static str, String)> {
+    ) -> Result<SegmentReport, Rejection> {
         if report.state != RecoveryWork::Verified {
-            return Err(("failed", report.why.clone().unwrap_or_else(|| report.state.name().to_owned())));
+            return Err(Rejection::Failed(report.why.clone().unwrap_or_else(|| report.state.name().to_owned())));
         }
-        let now = FileIdentity::read(&job.path).map_err(|e| ("other-file", e.to_string()))?;
+        let now = FileIdentity::read(&job.path).map_err(Rejection::Unreadable)?;
         if report.seen != Some(segment.seen) || file_seen(now) != Some(segment.seen) {
-            return Err(("other-file", format!("the report is about {:?}, but the file is {now:?}", report.seen)));
+            return Err(Rejection::OtherFile(report.seen, now));
         }
-        let images = report.images.as_ref().ok_or(("side-file", "the report names no side file".to_owned()))?;
-        let opened = side_file::open(&log_dir.side, images, job.base_offset, &segment.seen);
-        let (found, images) = opened.map_err(|e| ("side-file", e.to_string()))?;
+        let images = report.images.as_ref().ok_or(SideError("the report names no side file".to_owned()))?;
+        let (found, images) = side_file::open(&log_dir.side, images, job.base_offset, &segment.seen)?;
         // The open file stays readable, and its space returns as soon as it is imported.
         let _ = std::fs::remove_file(images.path());
-        found.check(job, &images).map_err(|why| ("side-file", why))?;
+        found.check(job, &images).map_err(SideError)?;
         if found.end != ScanEnd::Complete {
             // Only the process that truncates a segment may decide where to truncate it.
-            let why = format!("the worker found the segment damaged at byte {}", found.valid_bytes);
-            return Err(("damage", why));
+            return Err(Rejection::Damage(found.valid_bytes));
         }
-        let imported = found.import(&images, spool).map_err(|e| ("side-file", e.to_string()))?;
+        let imported = found.import(&images, spool).map_err(|e| SideError(e.to_string()))?;
         Ok(SegmentReport { identity: now, ..imported })
     }
 }

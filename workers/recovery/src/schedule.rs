@@ -1,7 +1,6 @@
 //! The state that the verifier threads and the report listener share.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use trimtab_events::RecoveryReport;
@@ -42,11 +41,6 @@ impl Offer {
     pub(crate) fn has_timed_out(&self, options: &RemoteOptions) -> bool {
         self.last_heartbeat.elapsed() > options.silence || self.last_progress.elapsed() > options.stalled
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: no code panics while it holds one of these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Schedule {

@@ -11,6 +11,7 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 use trimtab_events::{FileSeen, RecoverySegment, SideFile};
 use trimtab_recovery::{Control, FileIdentity, FileSpool, SegmentReport, Spool, verify_segment};
+use trimtab_runtime::journal::hex;
 
 use crate::job::{file_seen, segment_job};
 use crate::lane::{COMPLETE_SUFFIX, LogDirLane, PARTIAL_SUFFIX, is_side_file_name};
@@ -98,7 +99,7 @@ fn hash_file(path: &Path) -> Result<(u64, String), SideError> {
         hash.update(&buffer[..n]);
         bytes += n as u64;
     }
-    Ok((bytes, hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()))
+    Ok((bytes, hex(&hash.finalize())))
 }
 
 /// Opens the side file that a worker's event names, and returns its report and images.

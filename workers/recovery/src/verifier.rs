@@ -6,20 +6,21 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing::Span;
 use trimtab_recovery::{Control, PartitionReport, SegmentJob, SegmentReport, Spool, Verifier, verify_segment};
 use trimtab_runtime::metrics::RecoveryMetrics;
 use trimtab_runtime::telemetry;
 
 use crate::remote::RemoteWorkers;
-use crate::schedule::{Schedule, lock};
+use crate::schedule::Schedule;
 
 /// How often a waiting thread checks timeouts and cancellation without being notified.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Verifies segments on local threads and, if there is a bus, on recovery workers.
 pub struct SegmentVerifier {
@@ -40,7 +41,7 @@ pub(crate) struct Permit<'a>(pub(crate) Option<&'a SegmentVerifier>);
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         if let Some(verifier) = self.0 {
-            lock(&verifier.state).busy -= 1;
+            verifier.state.lock().busy -= 1;
             verifier.changed.notify_all();
         }
     }
@@ -49,15 +50,8 @@ impl Drop for Permit<'_> {
 impl SegmentVerifier {
     /// Creates a verifier with a number of local threads and, optionally, remote workers.
     pub fn new(local_threads: usize, remote: Option<RemoteWorkers>, metrics: Arc<RecoveryMetrics>) -> SegmentVerifier {
-        SegmentVerifier {
-            local_threads,
-            remote,
-            metrics,
-            state: Mutex::default(),
-            changed: Condvar::new(),
-            verified_by_workers: AtomicU64::new(0),
-            traces: Mutex::default(),
-        }
+        let (state, changed, verified_by_workers, traces) = Default::default();
+        SegmentVerifier { local_threads, remote, metrics, state, changed, verified_by_workers, traces }
     }
 
     /// The number of segments that workers have verified.
@@ -66,8 +60,8 @@ impl SegmentVerifier {
     }
 
     /// The trace id of a finished partition, or an empty string.
-    pub fn trace_of(&self, dir: &Path, folder: &str) -> String {
-        lock(&self.traces).get(&(dir.to_path_buf(), folder.to_owned())).cloned().unwrap_or_default()
+    pub fn trace_of(&self, dir: &Path, partition_dir: &str) -> String {
+        self.traces.lock().get(&(dir.to_path_buf(), partition_dir.to_owned())).cloned().unwrap_or_default()
     }
 
     /// Takes a permit if one is free.
@@ -80,7 +74,7 @@ impl SegmentVerifier {
 
     /// Waits for a permit. Without local threads it returns immediately, because the segment must still be verified.
     pub(crate) fn wait_for_permit(&self, control: &Control) -> trimtab_recovery::Result<Permit<'_>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             control.proceed()?;
             if self.local_threads == 0 {
@@ -89,19 +83,14 @@ impl SegmentVerifier {
             if let Some(permit) = self.try_take_permit(&mut state) {
                 return Ok(permit);
             }
-            state = self.wait_idle(state);
+            self.wait_idle(&mut state);
         }
     }
 
-    pub(crate) fn wait_idle<'a>(&self, mut state: MutexGuard<'a, Schedule>) -> MutexGuard<'a, Schedule> {
+    pub(crate) fn wait_idle(&self, state: &mut MutexGuard<'_, Schedule>) {
         state.idle += 1;
-        state = self.wait_for_change(state);
+        self.changed.wait_for(state, POLL_INTERVAL);
         state.idle -= 1;
-        state
-    }
-
-    pub(crate) fn wait_for_change<'a>(&self, state: MutexGuard<'a, Schedule>) -> MutexGuard<'a, Schedule> {
-        self.changed.wait_timeout(state, POLL_INTERVAL).unwrap_or_else(PoisonError::into_inner).0
     }
 }
 
@@ -131,7 +120,7 @@ impl Verifier for SegmentVerifier {
     fn partition_done(&self, dir: &Path, report: &PartitionReport) {
         let trace = telemetry::trace_id(&Span::current());
         if !trace.is_empty() {
-            lock(&self.traces).insert((dir.to_path_buf(), report.folder.clone()), trace);
+            self.traces.lock().insert((dir.to_path_buf(), report.folder.clone()), trace);
         }
     }
 }

@@ -63,14 +63,14 @@ impl RecoveryWorker {
     }
 
     /// Signs and publishes a report.
-    async fn publish_report(&self, report: RecoveryReport, out: &Publisher) -> Result<(), Failure> {
+    async fn publish_report(&self, report: RecoveryReport, publisher: &Publisher) -> Result<(), Failure> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let now_ms = self.parts.clock.now_ms();
         let id = format!("{}/{}/{now_ms}-{sequence}", report.job, self.parts.instance);
         let (source, trace) = (source("recovery", &self.parts.instance), telemetry::trace_of(&Span::current()));
         let mut event = Event::new(id, &source, &self.log_dir.lane, timestamp(now_ms), trace, report)?;
         self.parts.signer.sign(&mut event).map_err(|e| Failure::new(Class::Bug, e))?;
-        out.emit(&event).await.map(|_| ())
+        publisher.emit(&event).await.map(|_| ())
     }
 
     fn build_report(&self, job: &RecoverySegment, state: RecoveryWork, bytes: u64) -> RecoveryReport {
@@ -88,8 +88,8 @@ impl RecoveryWorker {
     }
 
     /// Reports progress. A lost heartbeat can only cause the coordinator to verify the segment itself.
-    async fn send_heartbeat(&self, job: &RecoverySegment, bytes: u64, out: &Publisher) {
-        let published = self.publish_report(self.build_report(job, RecoveryWork::Working, bytes), out);
+    async fn send_heartbeat(&self, job: &RecoverySegment, bytes: u64, publisher: &Publisher) {
+        let published = self.publish_report(self.build_report(job, RecoveryWork::Working, bytes), publisher);
         match tokio::time::timeout(response_timeout(HEARTBEAT_TIMEOUT), published).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => warn!(job = %job.id, %error, "cannot publish the heartbeat for a segment"),
@@ -97,8 +97,8 @@ impl RecoveryWorker {
         }
     }
 
-    async fn verify_job(&self, job: &RecoverySegment, out: &Publisher) -> Result<(), Failure> {
-        self.send_heartbeat(job, 0, out).await;
+    async fn verify_job(&self, job: &RecoverySegment, publisher: &Publisher) -> Result<(), Failure> {
+        self.send_heartbeat(job, 0, publisher).await;
         let stop = Stop::default();
         let _stop = StopReading(stop.clone());
         let control = Arc::new(Control::new(&stop));
@@ -112,7 +112,9 @@ impl RecoveryWorker {
         let built = loop {
             tokio::select! {
                 built = &mut reading => break built.unwrap_or_else(|e| Err(SideError(e.to_string()))),
-                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => self.send_heartbeat(job, control.bytes(), out).await,
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {
+                    self.send_heartbeat(job, control.bytes(), publisher).await;
+                }
             }
         };
         self.parts.metrics.read.add(control.bytes(), &[]);
@@ -126,7 +128,7 @@ impl RecoveryWorker {
                 RecoveryReport { why: Some(why.to_string()), ..failed }
             }
         };
-        self.publish_report(report, out).await
+        self.publish_report(report, publisher).await
     }
 }
 
@@ -160,11 +162,16 @@ impl Worker for RecoveryWorker {
     }
 
     /// Not ready while all permits are in use, so that an idle worker gets the segment instead.
-    fn ready<'a>(&'a self, _out: &'a Publisher) -> BoxFuture<'a, bool> {
+    fn ready<'a>(&'a self, _publisher: &'a Publisher) -> BoxFuture<'a, bool> {
         Box::pin(futures::future::ready(self.parts.at_once.available_permits() > 0))
     }
 
-    fn handle<'a>(&'a self, _event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(
+        &'a self,
+        _event: &'a Event,
+        body: Body,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::RecoverySegment(job) = body else {
                 return Err(Failure::new(Class::Invalid, "a recovery worker accepts only segments"));
@@ -176,9 +183,9 @@ impl Worker for RecoveryWorker {
             let _permit = self.parts.at_once.acquire().await.map_err(|e| Failure::new(Class::Transient, e))?;
             if self.parts.clock.now_ms() > job.void_after_ms {
                 debug!(folder = job.folder, file = job.file, "the offer of a segment has expired");
-                return self.publish_report(self.build_report(&job, RecoveryWork::Void, 0), out).await;
+                return self.publish_report(self.build_report(&job, RecoveryWork::Void, 0), publisher).await;
             }
-            self.verify_job(&job, out).await
+            self.verify_job(&job, publisher).await
         }
         .boxed()
     }

@@ -20,7 +20,7 @@ pub(super) fn check_allowed(
     let refuse = |why: &str, hint: String| {
         Err(Error::refused(checkpoint, format!("an unreadable checkpoint ({damage}), {why}"), hint))
     };
-    let topic = &input.folder.topic;
+    let topic = &input.directory.topic;
     let all_local = match input.all_settings.tiering(topic) {
         Tiering::Enabled => {
             return refuse(
