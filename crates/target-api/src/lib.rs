@@ -1,4 +1,7 @@
 //! The interface between workers and target systems: [`Inventory`] reads metadata and [`Act`] executes actions.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod action;
 mod batch;

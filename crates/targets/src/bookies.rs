@@ -22,8 +22,8 @@ pub use self::client::BookieClient;
 pub use self::hosts::HostPattern;
 pub use self::metrics::EntryLogUsage;
 use self::transport::Transport;
-use crate::pulsar::wire::TlsOptions;
 use crate::stores::Stores;
+use crate::tls::TlsOptions;
 
 /// A mark is at `underreplication/ledgers/XXXX/XXXX/XXXX/XXXX/urL<id>`.
 const MARK_DEPTH: usize = 5;

@@ -2,18 +2,25 @@
 //! to execute decisions.
 //!
 //! This crate makes no decisions. A system leaves out the operations that it does not support.
+//!
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` modules are unsupported.
 
 pub mod address;
 pub mod bookies;
 pub mod bookkeeper;
 mod compat;
 pub mod hedwig;
+mod http_error;
 #[cfg(feature = "nats")]
 pub mod jetstream;
+mod managed_ledger;
 mod outgoing;
 pub mod pulsar;
+mod pulsar_protocol;
 pub mod snapshot;
 pub mod stores;
+mod tls;
 mod zk;
 mod zk_writes;
 

@@ -16,7 +16,7 @@ use trimtab_target_api::internal::ServerTime;
 use trimtab_target_api::internal::last_check::{self, Purpose, Withheld};
 use zookeeper_client::{MultiWriteError, MultiWriteResult, MultiWriter};
 
-use crate::pulsar::wire::{Attach, Attachment, Connection, WireError};
+use crate::pulsar_protocol::wire::{Attach, Attachment, Connection, WireError};
 
 /// Whether a request must pass the last check.
 #[derive(Clone, Copy)]

@@ -1,6 +1,7 @@
 //! The metadata stores of a Pulsar cluster, read as one tree.
 
 mod store;
+pub(crate) mod tree;
 
 use serde::Deserialize;
 
@@ -152,4 +153,14 @@ pub(crate) fn check_migration_flag(value: &[u8]) -> std::result::Result<(), Stri
 /// Whether `path` is `root` or a node below it.
 pub(crate) fn is_within(path: &str, root: &str) -> bool {
     path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Identifies a cluster independently of its address, by the zxid and time at which `/managed-ledgers` was created.
+pub(crate) async fn cluster_identity(zk: &Zk) -> Result<String> {
+    let root = zk.get_full("/managed-ledgers").await?.map(|(_, stat)| (stat.czxid, stat.ctime));
+    let (zxid, at_ms) = root.ok_or_else(|| {
+        let why = "the node does not exist; check that the address and its chroot are those of a Pulsar cluster";
+        TargetError::new(Class::Invalid, "reading /managed-ledgers in ZooKeeper", why)
+    })?;
+    Ok(format!("pulsar {zxid:x}@{at_ms}"))
 }

@@ -9,8 +9,8 @@ use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 use super::BookieHttpOptions;
 use super::hosts::{self, Address};
+use crate::http_error::{chain, reason_of};
 use crate::outgoing::{self, Checked};
-use crate::pulsar::{chain, reason_of};
 
 /// The largest answers are the metrics and the list of entry logs, at about 10 bytes per log.
 const MAX_RESPONSE_MIB: usize = 16;

@@ -12,7 +12,7 @@ use super::guards::{conditions, confirm_unreferenced, first_changed};
 use super::inventory::{LedgerInventory, now_ms};
 use super::topology::owner_for_unguarded_deletion;
 use crate::outgoing::Checked;
-use crate::pulsar::cluster_identity;
+use crate::stores::cluster_identity;
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Answer, DELETE, Write};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};

@@ -15,9 +15,9 @@ use super::owner::identify_owner;
 use super::scan::{Surveyed, survey_with};
 use super::snapshot::{below, for_each_line, survey_snapshot_with};
 use super::topology::Topology;
-use super::tree::{Tree, retry_once};
-use crate::pulsar::ledger_id;
 use crate::snapshot::header;
+use crate::stores::tree::{Tree, retry_once};
+use trimtab_target_api::pulsar::names::ledger_id;
 
 /// The bookie whose ledgers are looked up, as its cookie names it.
 #[derive(Debug, Clone, Copy)]

@@ -4,8 +4,8 @@
 use trimtab_events::{Evidence, Guard};
 
 use super::referrers::read_topic;
-use super::tree::{Tree, retry_once};
-use crate::pulsar::metadata::{cursor_references, topic_references};
+use crate::managed_ledger::{cursor_references, topic_references};
+use crate::stores::tree::{Tree, retry_once};
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Write};
 use trimtab_target_api::Result;

@@ -15,12 +15,13 @@ use super::revalidate::read_candidate_with;
 use super::scan::{Surveyed, survey_with};
 use super::snapshot::survey_snapshot_with;
 use super::topology::Topology;
-use crate::pulsar::{ScopeFilter, TopicName, cluster_identity};
 use crate::snapshot::{Batches, Header, header, items};
-use crate::stores::Stores;
+use crate::stores::{Stores, cluster_identity};
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::pulsar::names::TopicName;
+use trimtab_target_api::pulsar::scope::ScopeFilter;
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 

@@ -8,8 +8,8 @@ use futures::stream::{self, StreamExt};
 use trimtab_events::Unread;
 
 use super::survey::Survey;
-use super::tree::Tree;
-use crate::pulsar::{ledger_id, ledger_path};
+use crate::stores::tree::Tree;
+use trimtab_target_api::pulsar::names::{ledger_id, ledger_path};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// The first ID that the hierarchical layout stores in the long form.

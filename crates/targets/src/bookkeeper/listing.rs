@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use trimtab_target_api::Result;
 
-use super::tree::{Listing, Tree};
+use crate::stores::tree::{Listing, Tree};
 
 pub(super) const READ_ATTEMPTS: u32 = 5;
 /// The delay before the second attempt. It doubles for each further attempt.

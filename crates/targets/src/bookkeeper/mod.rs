@@ -21,10 +21,10 @@ mod snapshot;
 mod survey;
 mod timeline;
 mod topology;
-mod tree;
 
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::bookkeeper::{Named, Others, Owned, look, owned, write};
+pub use crate::stores::tree::{Listing, Tree, Valued};
 pub use act::LedgerAct;
 pub use bookie_ledgers::{BookieIdentity, look_up_ledgers, look_up_ledgers_in_snapshot};
 pub use dump::write_snapshot;
@@ -38,4 +38,3 @@ pub use revalidate::{read_candidate, read_candidate_with};
 pub use scan::{Surveyed, survey, survey_with};
 pub use snapshot::{survey_snapshot, survey_snapshot_with};
 pub use topology::Topology;
-pub use tree::{Listing, Tree, Valued};

@@ -6,8 +6,8 @@
 use trimtab_events::{GuardKind, LedgerOwner, Marks, OwnedKind, TopicClass};
 
 use super::metadata::LedgerMetadata;
-use crate::pulsar::TopicName;
-use crate::pulsar::names::{SegmentName, encode};
+use trimtab_target_api::pulsar::names::TopicName;
+use trimtab_target_api::pulsar::names::{SegmentName, encode};
 
 const APPLICATION: &str = "application";
 const COMPONENT: &str = "component";

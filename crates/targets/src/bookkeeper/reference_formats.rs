@@ -6,7 +6,7 @@
 use prost::Message;
 
 use crate::Undecodable;
-use crate::pulsar::metadata::only_fields;
+use crate::managed_ledger::only_fields;
 
 fn undecodable(why: impl std::fmt::Display) -> Undecodable {
     Undecodable::new(why)

@@ -8,7 +8,7 @@ use trimtab_events::{Evidence, NamespaceState, ReferenceKind};
 use super::listing::{Incomplete, READ_ATTEMPTS, ReadChildren, ReadResult, read_all_children};
 use super::reference_formats::{hedwig_ranges, log_allocation, log_segment};
 use super::survey::Survey;
-use super::tree::{Tree, Valued, retry_once};
+use crate::stores::tree::{Tree, Valued, retry_once};
 use crate::stores::{MIGRATION, check_migration_flag};
 use trimtab_target_api::Result;
 

@@ -10,10 +10,10 @@ use super::referrers::{check_migration, namespace_state, read_topic};
 use super::scan::{read_allocated_ids, read_layout};
 use super::survey::{Survey, decode_owner, shard_of};
 use super::topology::Topology;
-use super::tree::{Tree, retry_once};
-use crate::pulsar::TopicName;
-use crate::pulsar::names::encode;
+use crate::stores::tree::{Tree, retry_once};
 use trimtab_target_api::Result;
+use trimtab_target_api::pulsar::names::TopicName;
+use trimtab_target_api::pulsar::names::encode;
 
 /// Reads a ledger and all metadata of its owner. Returns `None` if the ledger does not exist. Evidence that needs a
 /// full scan (the highest referenced ID, missing ledgers, earlier observations) is left unknown.

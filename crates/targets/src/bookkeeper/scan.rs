@@ -7,7 +7,7 @@ use super::ledgers::{self, Layout, allocated_ids, layout_of};
 use super::referrers::{self, ExternalRoots};
 use super::survey::Survey;
 use super::topology::Topology;
-use super::tree::{Tree, retry_once};
+use crate::stores::tree::{Tree, retry_once};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Ledger IDs fetched from the survey per query.

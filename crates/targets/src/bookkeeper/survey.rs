@@ -22,7 +22,7 @@ use super::owner::{Ownership, identify_owner};
 use super::reference_formats;
 use super::timeline::{TimeBounds, Timeline};
 use super::topology::Topology;
-use crate::pulsar::metadata::{cursor_references, managed_ledger_info, topic_references};
+use crate::managed_ledger::{cursor_references, managed_ledger_info, topic_references};
 use crate::zk::Stat;
 use trimtab_target_api::{Class, Result, TargetError};
 

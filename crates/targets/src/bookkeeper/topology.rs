@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use trimtab_events::{Evidence, GuardKind, OrphanCandidate, OwnedKind};
 
 use super::listing::list_confirmed;
-use super::tree::{Tree, retry_once};
 use crate::stores::Stores;
+use crate::stores::tree::{Tree, retry_once};
 
 pub(super) const CLUSTERS: &str = "/admin/clusters";
 /// Older Pulsar versions register this placeholder beside the real cluster.

@@ -17,7 +17,6 @@ use super::broker_inventory::BrokerInventory;
 use super::broker_settings::BrokerSettings;
 use super::cache::{self, TtlCache};
 use super::inventory::{Brokers, PulsarInventory};
-use super::metadata::Hole;
 use super::names::TopicName;
 use super::preload::Prepared;
 use super::source::Source;
@@ -27,6 +26,7 @@ use super::subscriptions::{
     SubscriptionState, Subscriptions, Trim,
 };
 use super::trim::{Load, Visit};
+use crate::managed_ledger::Hole;
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
 use trimtab_target_api::Finding;
 use trimtab_target_api::internal::loading::Loading;

@@ -11,10 +11,10 @@ use trimtab_events::{
 
 use super::admin::topics::BrokerCursor;
 use super::inventory::CursorNode;
-use super::metadata;
 use super::names::{self, SegmentName, TopicName};
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::bookkeeper::{LedgerState, ledger_metadata};
+use crate::managed_ledger;
 use crate::zk::Stat;
 
 /// Broker settings that are not in the metadata store. The defaults are Pulsar's.
@@ -106,7 +106,7 @@ pub(crate) fn topic(
     namespace: &Namespace,
     settings: &Settings,
 ) -> LedgerCandidate {
-    let list = metadata::managed_ledger_info(value);
+    let list = managed_ledger::managed_ledger_info(value);
     let (terminated, shadow) = list.as_ref().map_or((false, false), |list| (list.terminated, list.shadow));
     let partition = match name.partition {
         Some(index) => Partition::Of { index, count: Evidence::not_read() },
@@ -183,7 +183,7 @@ pub(crate) fn split_zxid(local_policies: &Stat) -> Option<i64> {
 /// Builds a cursor from the value of its node.
 pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Settings) -> Cursor {
     let name = names::decode(encoded).unwrap_or_else(|| encoded.to_owned());
-    match metadata::cursor_info(value) {
+    match managed_ledger::cursor_info(value) {
         Ok(info) => cursor_of_node(name, &CursorNode { seen: stat.seen(), info }, settings),
         Err(e) => {
             let (kind, modified_ms) = (cursor_kind(&name, settings), stat.modified_ms);
@@ -219,7 +219,7 @@ pub(super) fn apply_broker_cursors(topic: &mut LedgerCandidate, reported: &HashM
     for cursor in cursors.iter_mut().filter(|cursor| cursor.kind == CursorKind::Subscription) {
         let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
         if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
-            let digest = metadata::digest_of(reported.mark_delete, &reported.holes);
+            let digest = managed_ledger::digest_of(reported.mark_delete, &reported.holes);
             let delayed = Delayed::parse(&detail.progress);
             detail.progress = delayed.progress(format_args!("{:x}.{digest}", detail.seen.created_zxid));
         }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use trimtab_events::{LastLedger, LedgerInfo, Position};
 
-use super::metadata::Hole;
+use crate::managed_ledger::Hole;
 
 /// A topic's ledgers, viewed as one sequence of entries.
 #[derive(Debug, Clone, Copy)]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use trimtab_events::internal::v1::Gap;
 use trimtab_events::{LastLedger, LedgerInfo};
 
-use super::metadata::cursor_info;
 use super::policies::{TopicLevel, TopicPolicies};
+use crate::managed_ledger::cursor_info;
 
 pub(super) const COMPACTION_CURSOR: &str = "__compaction";
 

@@ -23,13 +23,13 @@ use super::assemble::{self, Namespace, Settings};
 use super::cache::TtlCache;
 use super::last_ledgers::LastLedgers;
 use super::loading::LoadCaches;
-use super::metadata::{CursorInfo, ManagedLedger};
 use super::names::{self, SegmentName, TopicName};
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use super::watches::Watches;
 use crate::bookkeeper::{Layout, layout_of};
-use crate::stores::Stores;
+use crate::managed_ledger::{CursorInfo, ManagedLedger};
+use crate::stores::{Stores, cluster_identity};
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
 use trimtab_target_api::Finding;
@@ -171,7 +171,7 @@ impl PulsarInventory {
     /// If a node cannot be read or decoded.
     pub async fn list(&self, name: &TopicName) -> Result<Option<(ManagedLedger, LastLedger)>> {
         let Some((value, _)) = self.stores.get_synced(&name.path()).await? else { return Ok(None) };
-        let list = super::metadata::managed_ledger_info(&value)
+        let list = crate::managed_ledger::managed_ledger_info(&value)
             .map_err(|e| TargetError::new(Class::Invalid, format!("reading the ledgers of {}", name.subject()), e))?;
         let last = self.last_ledger(&list.ledgers).await?;
         Ok(Some((list, last)))
@@ -185,7 +185,8 @@ impl PulsarInventory {
         let path = format!("{}/{}", name.path(), names::encode(cursor));
         let Some((value, stat)) = self.stores.get_synced(&path).await? else { return Ok(None) };
         let what = || format!("reading the cursor {cursor:?} of {}", name.subject());
-        let info = super::metadata::cursor_info(&value).map_err(|e| TargetError::new(Class::Invalid, what(), e))?;
+        let info =
+            crate::managed_ledger::cursor_info(&value).map_err(|e| TargetError::new(Class::Invalid, what(), e))?;
         Ok(Some(CursorNode { seen: stat.seen(), info }))
     }
 
@@ -390,16 +391,6 @@ pub(super) fn with_subscribers<'a>(
         futures::future::ready(Some(stream::iter(out)))
     });
     grouped.flatten().boxed()
-}
-
-/// Identifies a cluster independently of its address, by the zxid and time at which `/managed-ledgers` was created.
-pub(crate) async fn cluster_identity(zk: &Zk) -> Result<String> {
-    let root = zk.get_full("/managed-ledgers").await?.map(|(_, stat)| (stat.czxid, stat.ctime));
-    let (zxid, at_ms) = root.ok_or_else(|| {
-        let why = "the node does not exist; check that the address and its chroot are those of a Pulsar cluster";
-        TargetError::new(Class::Invalid, "reading /managed-ledgers in ZooKeeper", why)
-    })?;
-    Ok(format!("pulsar {zxid:x}@{at_ms}"))
 }
 
 fn unreadable_topic(name: &TopicName, facts: &Namespace, settings: &Settings, error: &TargetError) -> LedgerCandidate {

@@ -13,8 +13,8 @@ use trimtab_events::internal::v1::ScanStop;
 use super::broker_inventory::BrokerInventory;
 use super::broker_inventory::stored::{CLOCK_TOLERANCE_MS, StoredTopic};
 use super::cache::TtlCache;
-use super::metadata::ManagedLedger;
 use super::names::TopicName;
+use crate::managed_ledger::ManagedLedger;
 use crate::{Effect, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
 

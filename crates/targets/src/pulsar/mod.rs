@@ -10,7 +10,6 @@ mod act;
 mod admin;
 mod allow_list;
 mod assemble;
-pub mod auth;
 mod backlog;
 mod binary;
 mod broker_inventory;
@@ -25,7 +24,6 @@ mod inventory;
 mod last_ledgers;
 mod ledger_ids;
 mod loading;
-pub(crate) mod metadata;
 mod observation;
 mod policies;
 mod preload;
@@ -37,13 +35,15 @@ mod system_bundles;
 mod text;
 mod trim;
 mod watches;
-pub mod wire;
 
 pub use crate::bookkeeper::ledger_metadata;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Row, ToldCursor};
+pub use crate::managed_ledger::{
+    CursorInfo, Hole, ManagedLedger, cursor_info, cursor_references, managed_ledger_info, topic_references,
+};
+pub use crate::pulsar_protocol::{auth, wire};
 pub use act::{ActOptions, PulsarAct};
-pub(crate) use admin::reason::{chain, reason_of};
 pub use admin::topics::{BrokerCursor, ConnectedConsumer, SubscriptionStats};
 pub use admin::{Admin, AdminOptions};
 pub use assemble::Settings;
@@ -51,13 +51,8 @@ pub use backlog::{Backlog, LedgerSequence, Place};
 pub use binary::{Binary, BinaryOptions};
 pub use broker_inventory::{BrokerInventory, CANNOT_FOLLOW};
 pub use inventory::ask::AskBrokers;
-pub(crate) use inventory::cluster_identity;
 pub use inventory::{CursorNode, PulsarInventory};
-pub use metadata::{
-    CursorInfo, Hole, ManagedLedger, cursor_info, cursor_references, managed_ledger_info, topic_references,
-};
 pub use names::{TopicName, ledger_id, ledger_path};
 pub use policies::{TopicLevel, TopicPolicies, topic_policies_file};
-pub(crate) use scope::ScopeFilter;
 pub use scope::check_scope;
-pub(crate) use trimtab_target_api::pulsar::{names, scope};
+use trimtab_target_api::pulsar::{names, scope};

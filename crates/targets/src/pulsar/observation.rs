@@ -12,10 +12,10 @@ use trimtab_target_api::Result;
 use super::broker_inventory::stored::StoredTopic;
 use super::broker_inventory::topic::OwnLevel;
 use super::loading::{Metadata, Reader};
-use super::metadata::managed_ledger_info;
 use super::names::{TopicName, encode};
 use super::source::Source;
 use super::{PulsarInventory, assemble};
+use crate::managed_ledger::managed_ledger_info;
 
 impl<'a> Reader<'a> {
     pub(super) fn observe_for(self, decision: &'a Decision) -> Option<BoxFuture<'a, Result<Option<Candidate>>>> {

@@ -12,8 +12,8 @@ use trimtab_events::internal::load::{LoadPolicies, OwnPolicies};
 use trimtab_events::{Evidence, Level, Policies, Retention, Setting};
 
 use super::assemble::Settings;
-use super::metadata::SHADOW_SOURCE;
 use super::names::TopicName;
+use crate::managed_ledger::SHADOW_SOURCE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]

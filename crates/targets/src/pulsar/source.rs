@@ -11,11 +11,11 @@ use super::broker_inventory::BrokerInventory;
 use super::broker_settings::{BrokerSettings, Difference};
 use super::change_events::Contents;
 use super::inventory::{Brokers, CursorNode, PulsarInventory};
-use super::metadata::managed_ledger_info;
 use super::names::TopicName;
 use super::subscriptions::CREATED_BY;
 use super::system_bundles::{ExposedBundle, SystemBundles};
 use crate::Inventory;
+use crate::managed_ledger::managed_ledger_info;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Where the metadata of topics comes from.

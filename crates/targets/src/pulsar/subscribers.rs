@@ -11,8 +11,8 @@ use trimtab_events::{
 use trimtab_target_api::internal::respell;
 use trimtab_target_api::{Class, Result, TargetError};
 
-use super::metadata::digest_of;
 use super::names::TopicName;
+use crate::managed_ledger::digest_of;
 
 /// A cursor's last-active time within this distance of a ledger's closing time is attributed to a topic load.
 const LOAD_WITHIN_MS: i64 = 2_000;

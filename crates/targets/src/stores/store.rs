@@ -2,7 +2,7 @@
 
 use futures::future::{BoxFuture, FutureExt};
 
-use crate::bookkeeper::{Tree, Valued};
+use super::tree::{Tree, Valued};
 use crate::zk::{Stat, Zk};
 use trimtab_target_api::Result;
 

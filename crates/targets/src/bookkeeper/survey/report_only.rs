@@ -6,8 +6,8 @@ use trimtab_events::{Evidence, LedgerContent, LedgerStage, OrphanCandidate, Owne
 use super::{Survey, db_error, decode_ledger, shard_of};
 use crate::bookkeeper::owner::Ownership;
 use crate::bookkeeper::topology::owner_for_unguarded_deletion;
-use crate::pulsar::names::SegmentName;
 use trimtab_target_api::Result;
+use trimtab_target_api::pulsar::names::SegmentName;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// A younger ledger may be about to be listed.

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use reqwest::{Method, StatusCode, Url};
 
-use super::reason::reason_of;
 use super::{Admin, Answer, Answered, Unanswered, Verb, endpoint};
+use crate::http_error::reason_of;
 use crate::outgoing::Checked;
 use crate::pulsar::auth::plaintext_refusal;
 use trimtab_target_api::{Class, Result, TargetError};

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::auth::VERSION;
 use super::queries::parse_release;
-use super::reason::reason_of;
 use super::{Admin, Answer, Verb};
+use crate::http_error::reason_of;
 use crate::outgoing::Checked;
 use crate::pulsar::names::{TopicName, percent};
 use trimtab_target_api::{Class, Result, TargetError};

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use trimtab_events::Position;
 
 use super::Admin;
+use crate::managed_ledger::Hole;
 use crate::outgoing::Checked;
-use crate::pulsar::metadata::Hole;
 use crate::pulsar::names::{TopicName, decode, encode, percent};
 use trimtab_target_api::{Class, Permit, Result, TargetError};
 

@@ -8,8 +8,8 @@ use serde::Deserialize;
 use trimtab_events::internal::v1::LedgerTime;
 use trimtab_events::{LedgerInfo, Offload, Position, Seen};
 
+use crate::managed_ledger::{CursorInfo, Hole, ManagedLedger, SHADOW_SOURCE, digest_of};
 use crate::pulsar::inventory::CursorNode;
-use crate::pulsar::metadata::{CursorInfo, Hole, ManagedLedger, SHADOW_SOURCE, digest_of};
 use crate::pulsar::names;
 
 /// How far the clocks of a broker and its metadata store may differ.

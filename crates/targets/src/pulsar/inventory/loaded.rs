@@ -4,7 +4,7 @@ use tokio::sync::OnceCell;
 use trimtab_events::{Evidence, LastLedger, Loaded};
 
 use super::{NamespaceScan, PulsarInventory};
-use crate::pulsar::metadata::managed_ledger_info;
+use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::{TopicName, assemble, policies};
 use trimtab_target_api::Result;
 

@@ -8,10 +8,10 @@ use tokio::sync::{Mutex, OnceCell};
 use trimtab_events::{Evidence, LedgerCandidate, Partition};
 
 use super::PulsarInventory;
+use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::assemble::Namespace;
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
 use crate::pulsar::loading::{StoredPolicies, add_stored};
-use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{self, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use trimtab_target_api::{Class, Result, TargetError};

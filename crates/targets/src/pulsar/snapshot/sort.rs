@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rusqlite::{Connection, params};
 
+use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::assemble::Settings;
-use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{SegmentName, TopicName, is_segment_id, ledger_id};
 use crate::snapshot::{Lines, Node, invalid, parse_line};
 use crate::stores::{MIGRATION, is_within};

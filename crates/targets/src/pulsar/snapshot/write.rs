@@ -7,8 +7,8 @@ use serde_json::json;
 use trimtab_events::Scope;
 
 use crate::Inventory;
+use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::inventory::PulsarInventory;
-use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{SegmentName, TopicName};
 use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::{Sink, SnapshotTotals, node, to_file};

@@ -42,13 +42,13 @@ use super::admin::Admin;
 use super::backlog::{LedgerSequence, Place, entries_of};
 use super::binary::Binary;
 use super::inventory::{CursorNode, PulsarInventory};
-use super::metadata::Hole;
 use super::source::Source;
 use super::trim::{self, Visit};
 use super::wire::{LastMessage, WireError};
 use crate::Permit;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Acted, Standing};
+use crate::managed_ledger::Hole;
 use crate::outgoing::PulsarCommand;
 use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::internal::response_timeout;

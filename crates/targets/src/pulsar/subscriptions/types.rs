@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Position, Seen};
 
-use crate::pulsar::metadata::Hole;
+use crate::managed_ledger::Hole;
 use crate::pulsar::{ConnectedConsumer, CursorNode, TopicName};
 use trimtab_target_api::Result;
 

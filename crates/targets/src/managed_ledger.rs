@@ -370,7 +370,7 @@ pub struct CursorReferences {
 }
 
 /// The property that marks a shadow topic.
-pub(super) const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
+pub(crate) const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
 /// The property that holds the id of the compacted ledger.
 const COMPACTED: &str = "CompactedTopicLedger";
 /// The prefix of Pulsar's internal cursor properties.

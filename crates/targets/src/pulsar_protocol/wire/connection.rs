@@ -18,7 +18,7 @@ use super::error::{Disturbance, Refusal, WireError};
 use super::login::Login;
 use super::proto::*;
 use super::task::{Link, Request, Signals, Stream, disturbance, serve};
-use crate::pulsar::auth::{Credentials, redact};
+use crate::pulsar_protocol::auth::{Credentials, redact};
 
 /// The consumer id; a connection has only one consumer.
 const CONSUMER_ID: u64 = 1;
@@ -38,7 +38,7 @@ pub struct ConnectionOptions {
 
 impl ConnectionOptions {
     /// Authenticates with the fixed token, or else with the client certificate if the connection uses TLS.
-    pub(in crate::pulsar) fn login(&self, tls: bool) -> Login {
+    pub(crate) fn login(&self, tls: bool) -> Login {
         Login {
             token: self.token.clone(),
             certificate: tls && self.tls.as_ref().is_some_and(|config| config.client_auth_cert_resolver.has_certs()),
@@ -106,7 +106,7 @@ impl Connection {
         Connection::open_as(address, proxied, options, options.login(address.tls)).await
     }
 
-    pub(in crate::pulsar) async fn open_as(
+    pub(crate) async fn open_as(
         address: &BrokerAddress,
         proxied: Option<&str>,
         options: &ConnectionOptions,

@@ -98,24 +98,24 @@ impl Credentials {
         !matches!(self.source, Source::None)
     }
 
-    pub(super) fn fixed(token: Option<String>) -> Credentials {
+    pub(crate) fn fixed(token: Option<String>) -> Credentials {
         token.map(Secret::Inline).map(Credentials::from_token).unwrap_or_default()
     }
 
-    pub(super) fn is_tls_only(&self) -> bool {
+    pub(crate) fn is_tls_only(&self) -> bool {
         self.tls_only
     }
 
-    pub(super) fn uses_issuer(&self) -> bool {
+    pub(crate) fn uses_issuer(&self) -> bool {
         matches!(self.source, Source::OAuth2(_))
     }
 
-    pub(super) async fn token(&self) -> Result<Option<String>> {
+    pub(crate) async fn token(&self) -> Result<Option<String>> {
         self.token_after(None).await
     }
 
     /// The token to use after a broker rejected one. It is the same token if no other is available.
-    pub(super) async fn token_after(&self, rejected: Option<&str>) -> Result<Option<String>> {
+    pub(crate) async fn token_after(&self, rejected: Option<&str>) -> Result<Option<String>> {
         match &self.source {
             Source::None => Ok(None),
             Source::Token { secret, last_read } => read_token(secret, &mut *last_read.lock().await).await,
@@ -139,7 +139,7 @@ async fn read_token(secret: &Secret, last_read: &mut Option<String>) -> Result<O
 }
 
 /// Why a token was withheld from an unencrypted address.
-pub(super) fn plaintext_refusal(address: &str, instead: &str) -> String {
+pub(crate) fn plaintext_refusal(address: &str, instead: &str) -> String {
     format!(
         "TLS is configured, so the token is not sent to the unencrypted address {address}; set {instead}, or remove \
          the TLS settings"
@@ -147,6 +147,6 @@ pub(super) fn plaintext_refusal(address: &str, instead: &str) -> String {
 }
 
 /// Removes a secret from a server's error message, which may quote the request.
-pub(super) fn redact(message: &str, secret: &str) -> String {
+pub(crate) fn redact(message: &str, secret: &str) -> String {
     if secret.is_empty() { message.to_owned() } else { message.replace(secret, "(redacted)") }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::frame::FrameError;
 use super::proto::ServerError;
-use crate::pulsar::admin::reason::one_line;
+use crate::http_error::one_line;
 
 /// Why a request to a broker failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -103,7 +103,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::pulsar::wire::{CommandError, CommandPing, CommandPong};
+    use crate::pulsar_protocol::wire::{CommandError, CommandPing, CommandPong};
 
     fn ping() -> BaseCommand {
         CommandPing {}.into()

@@ -13,12 +13,11 @@ mod proto;
 #[cfg(test)]
 mod recorded_tests;
 mod task;
-mod tls;
 
+pub use crate::tls::TlsOptions;
 pub use address::BrokerAddress;
 pub use connection::{Attach, Attachment, Connection, ConnectionOptions, LastMessage, Owner};
 pub use error::{Disturbance, Refusal, WireError};
 pub use frame::{Frame, FrameError, MAX_FRAME, encode};
-pub(super) use login::Login;
+pub(crate) use login::Login;
 pub use proto::*;
-pub use tls::TlsOptions;

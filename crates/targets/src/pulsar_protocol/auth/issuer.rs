@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 use trimtab_events::secret::SecretUrl;
 
 use super::{Secret, redact};
-use crate::pulsar::admin::reason::{chain, one_line};
-use crate::pulsar::wire::TlsOptions;
+use crate::http_error::{chain, one_line};
+use crate::tls::TlsOptions;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
 

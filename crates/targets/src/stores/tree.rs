@@ -2,7 +2,7 @@
 
 use futures::future::{BoxFuture, FutureExt};
 
-use crate::stores::{MIGRATION, Stores, check_migration_flag};
+use super::{MIGRATION, Stores, check_migration_flag};
 use crate::zk::{Stat, Zk};
 use trimtab_target_api::{Class, Result};
 
@@ -30,7 +30,7 @@ pub trait Tree: Send + Sync {
 }
 
 /// Retries a request once after a transient error.
-pub(super) async fn retry_once<'a, T>(request: impl Fn() -> BoxFuture<'a, Result<T>>) -> Result<T> {
+pub(crate) async fn retry_once<'a, T>(request: impl Fn() -> BoxFuture<'a, Result<T>>) -> Result<T> {
     match request().await {
         Err(e) if e.class() == Class::Transient => request().await,
         done => done,

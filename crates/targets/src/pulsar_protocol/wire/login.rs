@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::error::WireError;
 use super::proto::{CommandConnect, CommandType};
-use crate::pulsar::auth::Credentials;
+use crate::pulsar_protocol::auth::Credentials;
 
 /// Acknowledgements are answered from version 17 on.
 const PROTOCOL_VERSION: i32 = 19;
@@ -17,12 +17,12 @@ const AUTH_RESPONSE: i32 = 37;
 
 /// How one connection authenticates.
 #[derive(Clone)]
-pub(in crate::pulsar) struct Login {
+pub(crate) struct Login {
     /// The token sent last. It takes precedence over a certificate.
-    pub(in crate::pulsar) token: Option<String>,
+    pub(crate) token: Option<String>,
     /// Whether the connection presents a client certificate.
-    pub(in crate::pulsar) certificate: bool,
-    pub(in crate::pulsar) credentials: Arc<Credentials>,
+    pub(crate) certificate: bool,
+    pub(crate) credentials: Arc<Credentials>,
 }
 
 impl Login {

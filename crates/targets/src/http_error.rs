@@ -19,7 +19,7 @@ fn html_title(page: &str) -> Option<&str> {
 }
 
 /// Collapses whitespace and cuts the text at 300 characters.
-pub(in crate::pulsar) fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(300).collect()
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
 }
 
 /// Whether the server ended the TLS handshake because of the client certificate.
-pub(super) fn is_certificate_rejection(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(crate) fn is_certificate_rejection(error: &(dyn std::error::Error + 'static)) -> bool {
     use rustls::AlertDescription as Alert;
     // The HTTP/2 layer keeps only the text of an I/O error.
     let text = chain(error);
