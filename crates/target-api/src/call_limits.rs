@@ -12,7 +12,7 @@ use crate::rate_limit::{POLL_INTERVAL, RateLimitError, RateLimiter, Waiter};
 /// Limits concurrent calls. The limit can change, and a lower limit applies only to new calls.
 #[derive(Debug)]
 struct Slots {
-    state: std::sync::Mutex<SlotState>,
+    state: parking_lot::Mutex<SlotState>,
     changed: Notify,
     queue: Mutex<()>,
     waiting: AtomicU64,
@@ -31,7 +31,7 @@ pub struct Slot<'a>(&'a Slots);
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.0.lock().used -= 1;
+        self.0.state.lock().used -= 1;
         self.0.changed.notify_waiters();
     }
 }
@@ -39,25 +39,21 @@ impl Drop for Slot<'_> {
 impl Slots {
     fn new(allowed: usize, until: Option<Instant>) -> Slots {
         Slots {
-            state: std::sync::Mutex::new(SlotState { allowed, used: 0, until }),
+            state: parking_lot::Mutex::new(SlotState { allowed, used: 0, until }),
             changed: Notify::new(),
             queue: Mutex::new(()),
             waiting: AtomicU64::new(0),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, SlotState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn lease(&self, allowed: usize, until: Instant) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.allowed, state.until) = (allowed, Some(until));
         self.changed.notify_waiters();
     }
 
     fn take(&self) -> Option<Slot<'_>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let free = state.used < state.allowed && state.until.is_none_or(|until| Instant::now() < until);
         free.then(|| {
             state.used += 1;
@@ -83,6 +79,7 @@ impl Slots {
 pub struct Calls {
     per_second: f64,
     at_once: Option<usize>,
+    // The standard locks keep this released type unwind safe.
     lease: std::sync::Mutex<Lease>,
     servers: std::sync::Mutex<HashMap<String, Arc<CallsTo>>>,
 }
@@ -184,7 +181,7 @@ impl Calls {
         let slots = |calls: &Arc<CallsTo>| {
             let slots = calls.slots.as_ref()?;
             let waiting = usize::try_from(slots.waiting.load(Ordering::Relaxed)).unwrap_or(usize::MAX);
-            Some((slots.lock().used, waiting))
+            Some((slots.state.lock().used, waiting))
         };
         let all: Vec<(usize, usize)> = self.servers().values().filter_map(slots).collect();
         let used = all.iter().map(|(used, _)| *used).max().unwrap_or(0);

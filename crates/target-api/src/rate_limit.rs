@@ -2,12 +2,13 @@
 //! processes keep one limit together.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use governor::Quota;
 use governor::clock::{Clock, DefaultClock};
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -103,7 +104,7 @@ impl RateLimiter {
     /// Leases a rate until the given time. Here, 0 allows no operations. Renewing the current rate keeps the limiter's
     /// state, and a different rate starts without a saved burst.
     pub fn lease(&self, per_second: f64, until: Instant) -> Result<(), RateLimitError> {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         if per_second == 0.0 {
             current.limit = Limit::Blocked;
         } else if current.limit.per_second() != per_second {
@@ -123,10 +124,7 @@ impl RateLimiter {
     /// They share one place in the queue. With a place for each, all waiters would collect their first operations and
     /// then send in a burst above the limit.
     pub async fn acquire_many(&self, count: usize) {
-        let free = {
-            let current = self.current();
-            matches!(current.limit, Limit::None) && current.until.is_none()
-        };
+        let free = matches!(*self.current.read(), CurrentLimit { limit: Limit::None, until: None });
         if !free {
             let _waiter = Waiter::new(&self.waiting);
             let _turn = self.queue.lock().await;
@@ -143,7 +141,7 @@ impl RateLimiter {
 
     /// Takes one operation from the quota and returns `None`, or returns how long to wait before trying again.
     fn try_acquire(&self) -> Option<Duration> {
-        let CurrentLimit { limit, until } = self.current();
+        let CurrentLimit { limit, until } = self.current.read().clone();
         if until.is_some_and(|until| Instant::now() >= until) {
             return Some(POLL_INTERVAL);
         }
@@ -168,11 +166,7 @@ impl RateLimiter {
 
     /// The current rate. 0 if there is no limit, or if no operation is allowed.
     pub fn per_second(&self) -> f64 {
-        self.current().limit.per_second()
-    }
-
-    fn current(&self) -> CurrentLimit {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().limit.per_second()
     }
 }
 

@@ -2,10 +2,11 @@
 //! are in `zk_writes.rs`.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use trimtab_events::Seen;
 use zookeeper_client as zk;
@@ -337,7 +338,7 @@ impl Zk {
     pub(crate) async fn session(&self, index: usize) -> Result<zk::Client> {
         let slot = &self.sessions[index % self.sessions.len()];
         let requested = Instant::now();
-        let failure = || slot.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = &slot.failure;
         if let Some(client) = slot.client.read().await.as_ref().filter(|client| !client.state().is_terminated()) {
             return Ok(client.clone());
         }
@@ -346,10 +347,10 @@ impl Zk {
             return Ok(client.clone());
         }
         // Otherwise each queued request would wait for a connection timeout of its own, one after another.
-        if let Some((_, error)) = failure().as_ref().filter(|(failed, _)| *failed > requested) {
+        if let Some((_, error)) = failure.lock().as_ref().filter(|(failed, _)| *failed > requested) {
             return Err(error.clone());
         }
-        let client = self.open().await.inspect_err(|e| *failure() = Some((Instant::now(), e.clone())))?;
+        let client = self.open().await.inspect_err(|e| *failure.lock() = Some((Instant::now(), e.clone())))?;
         self.opened.fetch_add(1, Ordering::Relaxed);
         *slot = Some(client.clone());
         Ok(client)
@@ -495,13 +496,13 @@ impl Zk {
 
     fn record_stat(&self, stat: &zk::Stat) -> Stat {
         let zxid = stat.czxid.max(stat.mzxid).max(stat.pzxid);
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).record(Instant::now(), zxid);
+        self.committed.lock().record(Instant::now(), zxid);
         convert_stat(stat)
     }
 
     /// Whether a transaction is known to have been committed at least `age` ago. False if that was not observed.
     pub(crate) fn committed_before(&self, zxid: i64, age: Duration) -> bool {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).committed_before(Instant::now(), zxid, age)
+        self.committed.lock().committed_before(Instant::now(), zxid, age)
     }
 
     /// The number of sessions opened so far. It changes when a lost session is replaced.

@@ -4,9 +4,10 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use trimtab_events::LedgerCandidate;
 
@@ -124,11 +125,11 @@ impl LastCheck {
             action().await
         };
         let Some(result) = self.unless_cancelled(checked).await else {
-            self.state().refusal = Some(cancelled());
+            self.state.lock().refusal = Some(cancelled());
             return Ok(Effect { skipped: Some(cancelled()), ..Effect::default() });
         };
         let Some(refusal) = self.refusal() else { return result };
-        if !self.state().sent.any_change() {
+        if !self.state.lock().sent.any_change() {
             return Ok(Effect { skipped: Some(refusal), ..result.unwrap_or_default() });
         }
         let mut effect = result?;
@@ -147,7 +148,7 @@ impl LastCheck {
 
     /// Why a request was withheld, if one was.
     pub fn refusal(&self) -> Option<Skipped> {
-        self.state().refusal.clone()
+        self.state.lock().refusal.clone()
     }
 
     /// Whether the action was refused or cancelled before its first request, so that there is nothing to verify.
@@ -157,18 +158,18 @@ impl LastCheck {
 
     /// Whether the target has called [`note_clients`].
     pub fn had_clients(&self) -> bool {
-        self.state().had_clients
+        self.state.lock().had_clients
     }
 
     /// The topic from [`note_result`], unless a client has used it: that read omits what explains a client's changes.
     pub fn take_result(&self) -> Option<Box<LedgerCandidate>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.result.take().filter(|_| !state.had_clients)
     }
 
     /// Whether the server may have executed a request of the action.
     pub fn has_sent(&self) -> bool {
-        self.state().sent.anything()
+        self.state.lock().sent.anything()
     }
 
     async fn evaluate(
@@ -176,18 +177,14 @@ impl LastCheck {
         purpose: Purpose<'_>,
         server_time: Option<ServerTime>,
     ) -> std::result::Result<(), Withheld> {
-        let sent = self.state().sent;
+        let sent = self.state.lock().sent;
         let refusal = match self.refusal() {
             None => self.check.check(NextRequest { purpose, sent, server_time }).await.err(),
             earlier => earlier,
         };
         let refusal = refusal.or_else(|| (self.stop.is_cancelled() && !sent.any_change()).then(cancelled));
-        self.state().refusal.clone_from(&refusal);
+        self.state.lock().refusal.clone_from(&refusal);
         refusal.map(Withheld).map_or(Ok(()), Err)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -205,28 +202,28 @@ pub async fn pass(
 ) -> std::result::Result<(), Withheld> {
     let Some(last) = &permit.0 else { return Ok(()) };
     last.evaluate(purpose, server_time).await?;
-    *last.state().sent.count_of(purpose) += 1;
+    *last.state.lock().sent.count_of(purpose) += 1;
     Ok(())
 }
 
 /// Notes that a request which has passed was certainly not executed, for example because it was redirected.
 pub fn note_not_executed(permit: &Permit, purpose: Purpose<'_>) {
     if let Some(last) = &permit.0 {
-        *last.state().sent.count_of(purpose) -= 1;
+        *last.state.lock().sent.count_of(purpose) -= 1;
     }
 }
 
 /// Notes that a client has used the resource during the action, and so can have changed it too.
 pub fn note_clients(permit: &Permit) {
     if let Some(last) = &permit.0 {
-        last.state().had_clients = true;
+        last.state.lock().had_clients = true;
     }
 }
 
 /// Passes on the metadata that the target has read after the action's last request, so that it is not read again.
 pub fn note_result(permit: &Permit, topic: LedgerCandidate) {
     if let Some(last) = &permit.0 {
-        last.state().result = Some(Box::new(topic));
+        last.state.lock().result = Some(Box::new(topic));
     }
 }
 

@@ -1,12 +1,13 @@
 //! The JetStream requests of one action. They are never retried and use a dedicated connection that is abandoned when
 //! it is lost, so no request can reach the server at a later time.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_nats::Subscriber;
 use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::StreamExt;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -87,7 +88,7 @@ impl<'a> ConsumerAdmin<'a> {
     /// `reported_ms` is 0 if the server did not report its time.
     fn note_time(&self, reported_ms: i64, requested: Instant) {
         let time = (reported_ms > 0).then(|| ServerTime::new(reported_ms, requested));
-        *self.server_time.lock().unwrap_or_else(PoisonError::into_inner) = time;
+        *self.server_time.lock() = time;
     }
 
     async fn send(
@@ -97,7 +98,7 @@ impl<'a> ConsumerAdmin<'a> {
         body: &Value,
         condition: Option<Condition<'_>>,
     ) -> Result<Bytes> {
-        let server_time = *self.server_time.lock().unwrap_or_else(PoisonError::into_inner);
+        let server_time = *self.server_time.lock();
         let condition = condition.map(|condition| condition as Condition<'_>);
         Box::pin(self.api().request_checked(tail, body, Checks { checked, server_time, condition })).await
     }

@@ -17,8 +17,8 @@ mod start;
 pub(super) mod topics;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use reqwest::header::HeaderMap;
@@ -112,7 +112,7 @@ pub struct Admin {
     /// Whether redirects may also go to the brokers that the cluster itself names.
     discovers_brokers: bool,
     /// The error of the latest call, if it got no response.
-    unanswered: std::sync::Mutex<Option<TargetError>>,
+    unanswered: parking_lot::Mutex<Option<TargetError>>,
     release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
     /// By origin: whether all requests to it reach the same broker.
@@ -237,7 +237,7 @@ impl Admin {
 
     /// Fails if the latest call got no response.
     pub(super) fn last_failure(&self) -> Result<()> {
-        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).clone().map_or(Ok(()), Err)
+        self.unanswered.lock().clone().map_or(Ok(()), Err)
     }
 
     /// The rate and concurrency limits of this client, which a worker may hold a quota of.

@@ -3,9 +3,10 @@
 //! Pulsar's migration from ZooKeeper to Oxia restarts the id counter. A topic that is loaded afterwards gets a new ledger
 //! that sorts before its data, which hides its backlog. The admin API does not show the counter, only its effects.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trimtab_events::LedgerCandidate;
 use trimtab_events::internal::v1::ScanStop;
@@ -106,10 +107,6 @@ impl LedgerIdGuard {
         self.migrated.store(true, Ordering::Relaxed);
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Learns from a topic's metadata. Stops the target if a ledger has a lower id than an older one of any topic.
     pub(super) fn inspect(&self, name: &TopicName, topic: &StoredTopic) {
         let Some((last, before)) = topic.list.ledgers.split_last() else { return };
@@ -117,7 +114,7 @@ impl LedgerIdGuard {
         if let Some(new) = topic.misplaced_id() {
             return self.stop(&own, &own.topic, new);
         }
-        let mut known = self.known();
+        let mut known = self.known.lock();
         // A trim rewrites the list too, so that time dates the last ledger only if nothing was ever trimmed. For
         // `__change_events`, a compaction comes first, and leaves a cursor property.
         let is_dated = name.base() == CHANGE_EVENTS
@@ -158,12 +155,12 @@ impl LedgerIdGuard {
     /// Whether the topic was migrated, and no id that was issued since is known to be as high as its own.
     fn is_in_doubt(&self, topic: &StoredTopic) -> bool {
         let is_proof = |(at_ms, id)| at_ms > created_ms(topic) && Some(id) >= topic.highest_id();
-        (self.migrated.load(Ordering::Relaxed) || is_copied(topic)) && !self.known().latest.is_some_and(is_proof)
+        (self.migrated.load(Ordering::Relaxed) || is_copied(topic)) && !self.known.lock().latest.is_some_and(is_proof)
     }
 
     /// Whether an action has shown that the counter is above the topic's ledgers.
     fn is_above(&self, topic: &StoredTopic) -> bool {
-        !self.is_in_doubt(topic) && self.known().tried.zip(topic.highest_id()).is_some_and(|(id, own)| id >= own)
+        !self.is_in_doubt(topic) && self.known.lock().tried.zip(topic.highest_id()).is_some_and(|(id, own)| id >= own)
     }
 
     /// Too low an id would hide messages from the topic's cursors, so the topic must not test the counter.
@@ -180,7 +177,7 @@ impl LedgerIdGuard {
             return self.stop(&old, &old.topic, id);
         }
         let elapsed_ms = i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.note_fresh(name, id, after.seen.modified_ms.saturating_sub(elapsed_ms));
         known.latest = known.latest.max(Some((after.seen.modified_ms, id)));
         known.tried = known.tried.max(Some(id));

@@ -4,9 +4,9 @@
 //! it loses its last bundle of the namespace. A reader that stays preloads the bundle when its owner leaves.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use reqwest::Url;
 use serde_json::Value;
 
@@ -64,17 +64,9 @@ pub(in crate::pulsar) struct Homes {
 }
 
 impl Homes {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, (Home, Instant)>> {
-        self.homes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn owners(&self) -> MutexGuard<'_, HashMap<String, Owners>> {
-        self.owners.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lets the owner of one topic stand for its bundle. Outdated boundaries only cost redirects.
     pub(in crate::pulsar) fn set_boundaries(&self, namespace: &str, boundaries: Vec<u32>) {
-        let mut all = self.owners();
+        let mut all = self.owners.lock();
         all.retain(|_, owners| owners.renewed.elapsed() < VALID_FOR);
         let (bundles, confirmed) = all.remove(namespace).map(|old| (old.bundles, old.confirmed)).unwrap_or_default();
         all.insert(namespace.to_owned(), Owners { boundaries, renewed: Instant::now(), bundles, confirmed });
@@ -82,12 +74,12 @@ impl Homes {
 
     /// Call it when the namespace's bundles may have been unloaded.
     pub(in crate::pulsar) fn forget_owners(&self, namespace: &str) {
-        self.owners().get_mut(namespace).into_iter().for_each(|owners| owners.confirmed.clear());
+        self.owners.lock().get_mut(namespace).into_iter().for_each(|owners| owners.confirmed.clear());
     }
 
     /// Learns from the answer to a routed request, or from its absence.
     pub(super) fn learn(&self, route: &Route, answer: Option<&Answer>) {
-        let mut all = self.owners();
+        let mut all = self.owners.lock();
         let Some((owners, bundle)) = all.get_mut(&route.namespace).zip(route.bundle) else { return };
         match answer.filter(|answer| matches!(answer.status.as_u16(), 200..300 | 404)) {
             Some(answer) if route.is_served_by_owner => {
@@ -102,7 +94,7 @@ impl Homes {
 
     /// `None` behind a proxy or load balancer.
     pub(in crate::pulsar) fn home(&self, namespace: &str) -> Option<Url> {
-        match self.lock().get(namespace)? {
+        match self.homes.lock().get(namespace)? {
             (Home::At(home), since) if since.elapsed() < VALID_FOR => Some(home.clone()),
             _ => None,
         }
@@ -113,7 +105,7 @@ impl Homes {
         let owner = stats["ownerBroker"].as_str();
         let subscriptions = stats["subscriptions"].as_object().into_iter().flatten();
         let readers: usize = subscriptions.filter_map(|(_, one)| one["consumers"].as_array()).map(Vec::len).sum();
-        let mut homes = self.lock();
+        let mut homes = self.homes.lock();
         homes.retain(|name, (_, since)| name != namespace && since.elapsed() < VALID_FOR);
         if is_redirected || owner.is_some_and(|owner| is_address_of(answered, owner)) {
             homes.insert(namespace.to_owned(), (Home::At(answered.clone()), Instant::now()));
@@ -123,12 +115,12 @@ impl Homes {
     }
 
     pub(super) fn has_unreachable_sole_reader(&self, namespace: &str) -> bool {
-        matches!(self.lock().get(namespace), Some((Home::UnreachableSoleReader, _)))
+        matches!(self.homes.lock().get(namespace), Some((Home::UnreachableSoleReader, _)))
     }
 
     /// The brokers that own bundles of the namespace whose policies are at `path`.
     pub(super) fn owners_for_policies(&self, path: &str) -> Vec<Url> {
-        let all = self.owners();
+        let all = self.owners.lock();
         path.strip_prefix("namespaces/")
             .and_then(|name| all.get(name))
             .into_iter()
@@ -151,7 +143,7 @@ impl Homes {
         }
         let home = self.home(namespace)?;
         let hash = decode(local).map(|local| crc32fast::hash(format!("persistent://{namespace}/{local}").as_bytes()));
-        let all = self.owners();
+        let all = self.owners.lock();
         let owners = all.get(namespace);
         let bundle = owners.and_then(|owners| owners.boundaries.iter().copied().rfind(|start| Some(*start) <= hash));
         let (owner, is_any_broker) =

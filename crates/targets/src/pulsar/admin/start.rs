@@ -1,6 +1,6 @@
 //! Chooses the broker at which a request starts, and tries the next one if it is down.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use reqwest::{Method, Url};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -42,7 +42,7 @@ impl Admin {
         }
         let tried = tried.map_err(|e| e.error);
         let unanswered = tried.as_ref().err().filter(|e| e.class() == Class::Transient).cloned();
-        *self.unanswered.lock().unwrap_or_else(PoisonError::into_inner) = unanswered;
+        *self.unanswered.lock() = unanswered;
         tried
     }
 
