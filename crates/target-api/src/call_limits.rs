@@ -127,12 +127,12 @@ impl Calls {
             return Ok(calls.clone());
         }
         let lease = *self.lease.lock().unwrap_or_else(PoisonError::into_inner);
-        let pace = RateLimiter::new(self.per_second)?;
+        let limiter = RateLimiter::new(self.per_second)?;
         if let Some(until) = lease.until {
-            self.lease_rate(&pace, lease.share, until)?;
+            self.lease_rate(&limiter, lease.share, until)?;
         }
         let slots = lease.at_once.map(|at_once| Slots::new(at_once, lease.until));
-        let calls = Arc::new(CallsTo { pace, slots });
+        let calls = Arc::new(CallsTo { pace: limiter, slots });
         servers.insert(server.to_owned(), calls.clone());
         Ok(calls)
     }
@@ -161,8 +161,8 @@ impl Calls {
         Ok(())
     }
 
-    fn lease_rate(&self, pace: &RateLimiter, share: f64, until: Instant) -> Result<(), RateLimitError> {
-        if self.per_second == 0.0 { Ok(()) } else { pace.lease(self.per_second * share, until) }
+    fn lease_rate(&self, limiter: &RateLimiter, share: f64, until: Instant) -> Result<(), RateLimitError> {
+        if self.per_second == 0.0 { Ok(()) } else { limiter.lease(self.per_second * share, until) }
     }
 
     /// The number of calls so far.

@@ -38,18 +38,18 @@ pub const ZK_RIGHTS: &str =
 
 impl Finding {
     /// A check that passed.
-    pub fn good(what: impl Into<String>, says: impl Into<String>) -> Finding {
-        Finding { what: what.into(), grade: Grade::Good, says: says.into(), advice: None }
+    pub fn good(what: impl Into<String>, message: impl Into<String>) -> Finding {
+        Finding { what: what.into(), grade: Grade::Good, says: message.into(), advice: None }
     }
 
     /// A result that an operator should review.
-    pub fn doubtful(what: impl Into<String>, says: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { what: what.into(), grade: Grade::Doubtful, says: says.into(), advice: Some(advice.into()) }
+    pub fn doubtful(what: impl Into<String>, message: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { what: what.into(), grade: Grade::Doubtful, says: message.into(), advice: Some(advice.into()) }
     }
 
     /// A check that failed.
-    pub fn bad(what: impl Into<String>, says: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { what: what.into(), grade: Grade::Bad, says: says.into(), advice: Some(advice.into()) }
+    pub fn bad(what: impl Into<String>, message: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { what: what.into(), grade: Grade::Bad, says: message.into(), advice: Some(advice.into()) }
     }
 
     /// A check that failed with an error. `refused` is the advice if the target refused the request.
@@ -70,12 +70,12 @@ pub fn clock(what: impl Into<String>, there: SystemTime) -> Finding {
         Ok(ahead) => (ahead, "ahead of"),
         Err(behind) => (behind.duration(), "behind"),
     };
-    let says = format!("{:.1} s {direction} this host's clock", skew.as_secs_f64());
+    let message = format!("{:.1} s {direction} this host's clock", skew.as_secs_f64());
     let advice =
         "synchronise both hosts with NTP; ages are computed from the target's timestamps and this host's clock";
     match skew.as_secs() {
-        0..5 => Finding::good(what, says),
-        5..60 => Finding::doubtful(what, says, advice),
-        _ => Finding::bad(what, says, advice),
+        0..5 => Finding::good(what, message),
+        5..60 => Finding::doubtful(what, message, advice),
+        _ => Finding::bad(what, message, advice),
     }
 }

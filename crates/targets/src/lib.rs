@@ -10,6 +10,7 @@ pub mod address;
 pub mod bookies;
 pub mod bookkeeper;
 mod compat;
+mod decode;
 pub mod hedwig;
 mod http_error;
 #[cfg(feature = "nats")]
@@ -20,6 +21,7 @@ pub mod pulsar;
 mod pulsar_protocol;
 pub mod snapshot;
 pub mod stores;
+mod text;
 mod tls;
 mod zk;
 mod zk_writes;

@@ -5,13 +5,10 @@
 use std::io::Read;
 
 use prost::Message;
-use trimtab_events::{Offload, Position};
+use trimtab_events::{LedgerInfo, Offload, Position};
 
 use crate::Undecodable;
-
-fn undecodable(why: impl std::fmt::Display) -> Undecodable {
-    Undecodable::new(why)
-}
+use crate::decode::{only_fields, undecodable};
 
 /// Upper bound on the size of a metadata value, compressed or not.
 const MAX_VALUE: usize = 64 * 1024 * 1024;
@@ -124,7 +121,7 @@ struct CompressionHeader {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ManagedLedger {
     /// The ledgers, sorted by id. The stored list may be unsorted, because offloading moves entries to its end.
-    pub ledgers: Vec<trimtab_events::LedgerInfo>,
+    pub ledgers: Vec<LedgerInfo>,
     /// Whether the topic is terminated.
     pub terminated: bool,
     /// Whether the topic is a shadow of another topic.
@@ -190,11 +187,10 @@ pub struct Hole {
 /// uncompressed value begins with those 2 bytes.
 fn decompress(value: &[u8]) -> Result<std::borrow::Cow<'_, [u8]>, Undecodable> {
     let Some(rest) = value.strip_prefix(&[0x47, 0x78]) else { return Ok(value.into()) };
-    let (length, rest) =
-        rest.split_first_chunk::<4>().ok_or_else(|| undecodable("the compression header is truncated"))?;
+    let truncated = || undecodable("the compression header is truncated");
+    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(undecodable)?;
-    let (header, body) =
-        rest.split_at_checked(length).ok_or_else(|| undecodable("the compression header is truncated"))?;
+    let (header, body) = rest.split_at_checked(length).ok_or_else(truncated)?;
     let header = CompressionHeader::decode(header).map_err(|e| undecodable(format!("compression header: {e}")))?;
     let size = usize::try_from(header.size.unwrap_or(-1)).map_err(|_| undecodable("compression header has no size"))?;
     if size > MAX_VALUE {
@@ -270,13 +266,7 @@ pub fn managed_ledger_info(value: &[u8]) -> Result<ManagedLedger, Undecodable> {
             bookkeeper_deleted: o.bookkeeper_deleted,
             offloaded_ms: o.timestamp,
         });
-        ledgers.push(trimtab_events::LedgerInfo {
-            id,
-            entries: info.entries,
-            bytes: info.size,
-            closed_ms: info.timestamp,
-            offload,
-        });
+        ledgers.push(LedgerInfo { id, entries: info.entries, bytes: info.size, closed_ms: info.timestamp, offload });
     }
     ledgers.sort_by_key(|info| info.id);
     if let Some(pair) = ledgers.windows(2).find(|pair| pair[0].id == pair[1].id) {
@@ -406,21 +396,8 @@ pub fn cursor_references(value: &[u8]) -> Result<CursorReferences, Undecodable> 
 pub fn topic_references(value: &[u8]) -> Result<Vec<(i64, bool)>, Undecodable> {
     only_fields(&decompress(value)?, 3)?;
     let list = managed_ledger_info(value)?;
-    let tiered = |info: &trimtab_events::LedgerInfo| info.offload.is_some_and(|o| o.complete && o.bookkeeper_deleted);
+    let tiered = |info: &LedgerInfo| info.offload.is_some_and(|o| o.complete && o.bookkeeper_deleted);
     Ok(list.ledgers.iter().map(|info| (info.id, tiered(info))).collect())
-}
-
-/// Rejects a protobuf message that has a field number above `highest`.
-pub(crate) fn only_fields(mut message: &[u8], highest: u32) -> Result<(), Undecodable> {
-    use prost::encoding::{DecodeContext, decode_key, skip_field};
-    while !message.is_empty() {
-        let (tag, wire) = decode_key(&mut message).map_err(undecodable)?;
-        if tag > highest {
-            return Err(undecodable(format!("field {tag} is not known to this version and may reference ledgers")));
-        }
-        skip_field(wire, tag, &mut message, DecodeContext::default()).map_err(undecodable)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -131,23 +131,28 @@ impl Stores {
     }
 }
 
+/// Why a store may no longer be the one that the brokers use.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MigrationError {
+    #[error("the migration flag {MIGRATION} cannot be decoded: {0}; check the migration status")]
+    Flag(#[from] serde_json::Error),
+    #[error("a metadata migration to {0} is in phase {1}, so this store is outdated; stop using trimtab with it")]
+    Begun(String, String),
+}
+
 /// Checks the value of [`MIGRATION`]. After a failed migration the old store is authoritative again.
-pub(crate) fn check_migration_flag(value: &[u8]) -> std::result::Result<(), String> {
+pub(crate) fn check_migration_flag(value: &[u8]) -> std::result::Result<(), MigrationError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Flag {
         phase: String,
         target_url: Option<String>,
     }
-    let Flag { phase, target_url } = serde_json::from_slice(value)
-        .map_err(|e| format!("the migration flag {MIGRATION} cannot be decoded: {e}; check the migration status"))?;
+    let Flag { phase, target_url } = serde_json::from_slice(value)?;
     if ["NOT_STARTED", "FAILED"].contains(&phase.as_str()) {
         return Ok(());
     }
-    let target = target_url.as_deref().unwrap_or("another store");
-    Err(format!(
-        "a metadata migration to {target} is in phase {phase}, so this store is outdated; stop using trimtab with it"
-    ))
+    Err(MigrationError::Begun(target_url.unwrap_or_else(|| "another store".to_owned()), phase))
 }
 
 /// Whether `path` is `root` or a node below it.

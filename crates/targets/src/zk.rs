@@ -144,7 +144,7 @@ struct PendingReads {
 pub struct Zk {
     connection: Connection,
     pub(crate) options: ZkOptions,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
     sessions: Vec<Session>,
     next: AtomicUsize,
     reads: PendingReads,
@@ -192,25 +192,16 @@ impl Zk {
     ///
     /// # Errors
     /// If no server answers in time, or the credentials are rejected.
-    pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Result<Zk> {
-        let this = Zk::disconnected(connection, options, pace);
+    pub async fn connect(connection: Connection, options: ZkOptions, limiter: Arc<RateLimiter>) -> Result<Zk> {
+        let this = Zk::disconnected(connection, options, limiter);
         this.session(0).await?;
         Ok(this)
     }
 
-    fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Zk {
+    fn disconnected(connection: Connection, options: ZkOptions, limiter: Arc<RateLimiter>) -> Zk {
         let sessions = (0..options.sessions.max(1)).map(|_| Session::default()).collect();
-        let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
-        Zk {
-            connection,
-            options,
-            pace,
-            sessions,
-            next,
-            reads: PendingReads::default(),
-            committed: Mutex::default(),
-            opened,
-        }
+        let (next, reads, committed, opened) = Default::default();
+        Zk { connection, options, limiter, sessions, next, reads, committed, opened }
     }
 
     /// The useful number of concurrent requests over all sessions.
@@ -220,7 +211,7 @@ impl Zk {
 
     /// The rate limiter that all requests pass through.
     pub fn pace(&self) -> &Arc<RateLimiter> {
-        &self.pace
+        &self.limiter
     }
 
     /// Lets concurrent callers catch up, so that they share the reads that follow. Waits only while their requests use up
@@ -228,16 +219,16 @@ impl Zk {
     pub(crate) async fn gather(&self) {
         const POLL_INTERVAL: Duration = Duration::from_millis(20);
         const MAX_POLLS: usize = 25;
-        let pace = self.pace.clone();
+        let limiter = self.limiter.clone();
         let wait = async move {
-            let mut is_busy = pace.has_waiters();
+            let mut is_busy = limiter.has_waiters();
             for _ in 0..MAX_POLLS {
-                let before = pace.started();
+                let before = limiter.started();
                 if !is_busy {
                     break;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
-                is_busy = pace.started() > before;
+                is_busy = limiter.started() > before;
             }
         };
         self.reads.gathering.share((), wait, async {}).await;
@@ -257,7 +248,7 @@ impl Zk {
         if let Some(digest) = &self.connection.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
-        connector = self.apply_security(connector).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
+        connector = self.apply_security(connector, &what())?;
         let connecting = async {
             if self.connection.tls.is_some() {
                 #[cfg(feature = "zk-tls")]
@@ -295,13 +286,14 @@ impl Zk {
         not(any(feature = "zk-tls", feature = "zk-sasl")),
         expect(unused_mut, reason = "set by the features only")
     )]
-    fn apply_security(&self, mut connector: zk::Connector) -> std::result::Result<zk::Connector, String> {
+    fn apply_security(&self, mut connector: zk::Connector, what: &str) -> Result<zk::Connector> {
+        let invalid = |why: &str| TargetError::new(Class::Invalid, what, why);
         if let Some(_tls) = &self.connection.tls {
             #[cfg(not(feature = "zk-tls"))]
-            return Err("this build has no TLS for ZooKeeper; build it with the feature zk-tls".to_owned());
+            return Err(invalid("this build has no TLS for ZooKeeper; build it with the feature zk-tls"));
             #[cfg(feature = "zk-tls")]
             {
-                let pem = |what: &str, e: zk::Error| format!("{what} cannot be used: {e}");
+                let pem = |what: &str, e: zk::Error| invalid(&format!("{what} cannot be used: {e}"));
                 let options = zk::TlsOptions::new().with_pem_ca(&_tls.ca);
                 let mut options = options.map_err(|e| pem("the certificate authority", e))?;
                 if let Some((cert, key)) = &_tls.identity {
@@ -313,7 +305,7 @@ impl Zk {
         }
         if let Some((_user, _password)) = &self.connection.sasl {
             #[cfg(not(feature = "zk-sasl"))]
-            return Err("this build has no SASL for ZooKeeper; build it with the feature zk-sasl".to_owned());
+            return Err(invalid("this build has no SASL for ZooKeeper; build it with the feature zk-sasl"));
             #[cfg(feature = "zk-sasl")]
             {
                 connector = connector.with_sasl(zk::SaslOptions::digest_md5(_user.clone(), _password.clone()));
@@ -367,7 +359,7 @@ impl Zk {
     {
         let call = &call;
         let attempt = |client| async move {
-            self.pace.acquire().await;
+            self.limiter.acquire().await;
             tokio::time::timeout(self.options.request_timeout, call(client)).await.ok()
         };
         self.run_attempts(what, path, attempt).await
@@ -387,10 +379,10 @@ impl Zk {
         F: Future<Output = std::result::Result<T, zk::Error>> + Send + 'static,
     {
         let attempt = |client| {
-            let (pace, timeout) = (self.pace.clone(), self.options.request_timeout);
+            let (limiter, timeout) = (self.limiter.clone(), self.options.request_timeout);
             let call = call(client, path.to_owned());
             let read = async move { tokio::time::timeout(timeout, call).await.ok() };
-            reads.share(path.to_owned(), async move { pace.acquire_many(count).await }, read)
+            reads.share(path.to_owned(), async move { limiter.acquire_many(count).await }, read)
         };
         self.run_attempts(what, path, attempt).await
     }
@@ -517,7 +509,7 @@ impl Zk {
             let mut expired = false;
             loop {
                 let client = self.session(index).await?;
-                self.pace.acquire().await;
+                self.limiter.acquire().await;
                 match tokio::time::timeout(self.options.request_timeout, client.sync("/")).await {
                     // A session that expired while idle is reopened once.
                     Ok(Err(zk::Error::SessionExpired)) if !expired => expired = true,

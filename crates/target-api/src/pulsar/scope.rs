@@ -36,23 +36,18 @@ impl ScopeFilter {
     /// If a topic name, namespace or glob is invalid.
     pub fn new(scope: &Scope) -> Result<ScopeFilter> {
         let invalid = |why: String| TargetError::new(Class::Invalid, "reading the scope", why);
-        let topic = scope.topic.as_deref().map(|topic| {
+        let parse = |topic: &String| {
             TopicName::of_subject(topic).ok_or_else(|| {
                 invalid(format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic"))
             })
-        });
+        };
         if scope.topics.len() > Scope::MOST_TOPICS {
             let (most, named) = (Scope::MOST_TOPICS, scope.topics.len());
             return Err(invalid(format!(
                 "{named} topics are listed, and the limit is {most}; split them into several scans"
             )));
         }
-        let mut topics = Vec::with_capacity(scope.topics.len());
-        for topic in &scope.topics {
-            topics.push(TopicName::of_subject(topic).ok_or_else(|| {
-                invalid(format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic"))
-            })?);
-        }
+        let mut topics = scope.topics.iter().map(parse).collect::<Result<Vec<_>>>()?;
         topics.sort_by(|a, b| a.namespace.split('/').cmp(b.namespace.split('/')).then_with(|| a.local.cmp(&b.local)));
         topics.dedup();
         let namespace = scope.namespace.as_deref().map(|text| {
@@ -63,7 +58,7 @@ impl ScopeFilter {
         Ok(ScopeFilter {
             tenant: scope.tenant.clone(),
             namespace: namespace.transpose()?,
-            topic: topic.transpose()?,
+            topic: scope.topic.as_ref().map(parse).transpose()?,
             names: topics.iter().map(TopicName::subject).collect(),
             topics,
             filter: NameFilter::new(scope).map_err(invalid)?,

@@ -24,7 +24,7 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new(options: BookieHttpOptions) -> Result<Transport> {
         let invalid = |why: String| TargetError::new(Class::Invalid, "cannot create the HTTP client for bookies", why);
-        let builder = options.tls.clone().unwrap_or_default().http_client().map_err(invalid)?;
+        let builder = options.tls.clone().unwrap_or_default().http_client().map_err(|e| invalid(e.to_string()))?;
         // Without idle connections, a request cannot fail because the bookie has just closed one.
         let builder = builder.no_proxy().retry(reqwest::retry::never()).pool_max_idle_per_host(0);
         let http = builder.timeout(options.timeout).build().map_err(|e| invalid(chain(&e)))?;

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
 use trimtab_events::{Candidate, Decision, OrphanCandidate, Verdict};
 
-use super::guards::{conditions, confirm_unreferenced, first_changed};
+use super::guards::{conditions, first_changed, is_referenced};
 use super::inventory::{LedgerInventory, now_ms};
 use super::topology::owner_for_unguarded_deletion;
 use crate::outgoing::Checked;
@@ -17,8 +17,7 @@ use crate::zk::Zk;
 use crate::zk_writes::{Access, Answer, DELETE, Write};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
 use trimtab_target_api::internal::last_check::has_refused;
-use trimtab_target_api::{Class, Result, TargetError};
-use trimtab_target_api::{Finding, ZK_RIGHTS};
+use trimtab_target_api::{Class, Finding, Result, TargetError, ZK_RIGHTS};
 
 /// Deletes unreferenced ledgers.
 pub struct LedgerAct {
@@ -60,12 +59,12 @@ impl LedgerAct {
 
     /// The store that holds the ledger metadata.
     fn zk(&self) -> Result<&Zk> {
-        self.inventory.revalidation().zookeeper(self.inventory.root())
+        self.inventory.revalidation.zookeeper(self.inventory.root())
     }
 
     /// Includes a separate BookKeeper store, so that an undo cannot write to a different one.
     async fn identity(&self) -> Result<String> {
-        let stores = self.inventory.revalidation();
+        let stores = &self.inventory.revalidation;
         let mut identity = cluster_identity(stores.local()).await?;
         if stores.separate_bookkeeper().is_some()
             && let Some(root) = stores.stat(self.inventory.root()).await?
@@ -84,7 +83,7 @@ impl LedgerAct {
         value: &[u8],
         permit: &Permit,
     ) -> Result<Answer> {
-        let local = self.inventory.revalidation().local();
+        let local = self.inventory.revalidation.local();
         if let Some(path) = first_changed(local, &ledger.guards).await? {
             return Ok(Answer::Refused { path: path.to_owned(), why: "its version changed".to_owned() });
         }
@@ -96,7 +95,11 @@ impl LedgerAct {
         if has_refused(permit) || matches!(answer, Ok(Answer::Refused { .. })) {
             return answer;
         }
-        let Err(cause) = confirm_unreferenced(local, topic, ledger.ledger).await else { return answer };
+        let cause = match is_referenced(local, topic, ledger.ledger).await {
+            Ok(false) => return answer,
+            Ok(true) => format!("{topic} references the ledger again"),
+            Err(e) => e.to_string(),
+        };
         let failed = |why: String| format!("cannot restore the ledger ({why}); run `trimtab undo` now");
         let next = match self.restore(saved, value, Checked::No).await {
             Ok(Answer::Done) => "the ledger's metadata was restored; read the ledger to check its data".to_owned(),
@@ -140,7 +143,7 @@ impl LedgerAct {
         };
         let evidence = serde_json::json!({ "ledger": saved });
         record.record(evidence).await?;
-        let stores = self.inventory.revalidation();
+        let stores = &self.inventory.revalidation;
         stores.check_migration().await?;
         let answer = if stores.separate_bookkeeper().is_some() {
             let Some(topic) = owner_for_unguarded_deletion(ledger) else {
@@ -205,7 +208,7 @@ impl LedgerAct {
                 ),
             );
         }
-        self.inventory.revalidation().check_migration().await?;
+        self.inventory.revalidation.check_migration().await?;
         if let Answer::Refused { path, why } = self.restore(&saved, &value, Checked::change(permit)).await? {
             return skipped("changed", format!("cannot create {path}: {why}"));
         }
@@ -282,12 +285,9 @@ impl Act for LedgerAct {
         _record: &'a dyn Record,
         permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        async move {
-            match undo.decision.verdict {
-                Verdict::DeleteOrphan => self.undo_deletion(undo, permit).await,
-                _ => Err(undo.impossible()),
-            }
+        match undo.decision.verdict {
+            Verdict::DeleteOrphan => self.undo_deletion(undo, permit).boxed(),
+            _ => futures::future::err(undo.impossible()).boxed(),
         }
-        .boxed()
     }
 }

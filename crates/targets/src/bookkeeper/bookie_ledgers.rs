@@ -55,14 +55,14 @@ pub async fn look_up_ledgers(
     bookie: BookieIdentity<'_>,
     table: &mut LedgerTable,
 ) -> Result<u64> {
-    let (stores, root) = (inventory.stores(), inventory.root());
+    let (stores, root) = (&inventory.stores, inventory.root());
     stores.check_migration().await?;
     let instance_id = stores.get(&format!("{root}/INSTANCEID")).await?;
     bookie.check_cluster(instance_id.as_ref().map(|(value, _)| value.as_slice()))?;
-    let mut surveyed = survey_with(stores, root, inventory.others(), inventory.topology(), now_ms()).await?;
-    surveyed.survey_mut().mark_existence(table, true)?;
+    let surveyed = survey_with(stores, root, &inventory.options.others, inventory.topology, now_ms()).await?;
+    surveyed.survey.mark_existence(table, true)?;
     let existing: Vec<i64> = table.rows_mut().filter(|(_, row)| row.cause.is_some()).map(|(id, _)| id).collect();
-    let layout = surveyed.survey_mut().layout();
+    let layout = surveyed.survey.layout;
     let read = |id: i64| async move {
         let path = layout.path(root, id);
         (id, retry_once(|| Tree::get(stores, &path)).await)
@@ -92,8 +92,8 @@ pub fn look_up_ledgers_in_snapshot(
 ) -> Result<u64> {
     let (topology, lines) = (Topology { exclusive, ..Topology::default() }, AtomicU64::default());
     let taken_ms = header(file)?.taken_ms.unwrap_or_else(now_ms);
-    let mut surveyed = survey_snapshot_with(file, &options.root, &options.others, topology, taken_ms, &lines)?;
-    surveyed.survey_mut().mark_existence(table, false)?;
+    let surveyed = survey_snapshot_with(file, &options.root, &options.others, topology, taken_ms, &lines)?;
+    surveyed.survey.mark_existence(table, false)?;
     let (mut value, mut instance_id) = (Vec::new(), None);
     for_each_line(file, &lines, &mut |line| {
         let Some(relative) = below(&line.path, &options.root) else { return Ok(()) };
@@ -139,8 +139,8 @@ fn record_unreferenced(surveyed: Surveyed, table: &mut LedgerTable) -> Result<u6
     let report = surveyed.candidates(&mut |ledger| {
         if let Some(row) = table.get_mut(ledger.ledger).filter(|row| !row.deleted) {
             let cause = cause_of_unreferenced(&ledger);
-            row.cause = cause.ok();
-            if let Err(why) = cause {
+            row.cause = cause.present().copied();
+            if let Some(why) = cause.unknown() {
                 table.add_warning(format!("cannot tell whether some ledgers are in use: {why}"));
             }
         }
@@ -149,14 +149,14 @@ fn record_unreferenced(surveyed: Surveyed, table: &mut LedgerTable) -> Result<u6
     Ok(report.topics)
 }
 
-fn cause_of_unreferenced(ledger: &OrphanCandidate) -> std::result::Result<DiskCause, &str> {
+fn cause_of_unreferenced(ledger: &OrphanCandidate) -> Evidence<DiskCause> {
     match (&ledger.marks, &ledger.references) {
-        (Marks::None | Marks::Other { .. }, _) => Ok(DiskCause::Foreign),
+        (Marks::None | Marks::Other { .. }, _) => Evidence::Present(DiskCause::Foreign),
         // Such a ledger is unreferenced too, although trimtab does not delete it.
         _ if ledger.report_only().is_some_and(|(code, _)| code != OrphanCandidate::SHARED_BOOKKEEPER) => {
-            Ok(DiskCause::Orphan)
+            Evidence::Present(DiskCause::Orphan)
         }
-        (Marks::Unknown { why }, _) | (_, Evidence::Unknown(why)) => Err(why),
-        (Marks::Pulsar(_), _) => Ok(DiskCause::Orphan),
+        (Marks::Unknown { why }, _) | (_, Evidence::Unknown(why)) => Evidence::Unknown(why.clone()),
+        (Marks::Pulsar(_), _) => Evidence::Present(DiskCause::Orphan),
     }
 }

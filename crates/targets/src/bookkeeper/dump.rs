@@ -14,7 +14,7 @@ use super::snapshot::{POLICIES, required_trees};
 use super::topology::Topology;
 use crate::Inventory;
 use crate::snapshot::{Lines, Sink, SnapshotTotals, node, to_file};
-use crate::stores::Stores;
+use crate::stores::{Stores, is_within};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Brokers rewrite these nodes constantly, so their modification times serve as the cluster's clock.
@@ -49,11 +49,13 @@ impl Origin {
 /// If any node cannot be read, or the file cannot be written.
 pub async fn write_snapshot(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
     to_file(path, async |sink| {
-        let (stores, root) = (inventory.stores(), inventory.root());
+        let (stores, root) = (&inventory.stores, inventory.root());
         let topology = Topology::of(stores);
         let separate = [(topology.separate_bookkeeper, root), (topology.separate_configuration, POLICIES)];
         let separate = separate.into_iter().filter_map(|(separate, tree)| separate.then_some(tree)).collect();
-        let dump = Dump { stores, root, trees: trees(inventory), separate };
+        let mut trees = required_trees(root, &inventory.options.others);
+        trees.push(CLOCK.to_owned());
+        let dump = Dump { stores, root, trees, separate };
         let missing_root =
             || TargetError::new(Class::Transient, "reading / in ZooKeeper", "the root of the chroot does not exist");
         stores.check_migration().await?;
@@ -66,18 +68,12 @@ pub async fn write_snapshot(inventory: &LedgerInventory, path: &Path, now_ms: i6
         let origin = Origin { stores: topology, other_cluster: topology.find_other_cluster(stores, root).await };
         let header = json!({"source": inventory.identity().await?, "taken_ms": now_ms, "ledger_origin": origin});
         sink.line(node("/", &value, &stat), header)?;
-        dump.copy_node(&format!("{root}/idgen"), sink).await?;
+        sink.copy_node(stores, &format!("{root}/idgen")).await?;
         dump.copy_trees(true, sink).await?;
         stores.sync_all().await?;
         dump.copy_trees(false, sink).await
     })
     .await
-}
-
-fn trees(inventory: &LedgerInventory) -> Vec<String> {
-    let mut trees = required_trees(inventory.root(), inventory.others());
-    trees.push(CLOCK.to_owned());
-    trees
 }
 
 struct Dump<'a> {
@@ -86,10 +82,6 @@ struct Dump<'a> {
     separate: Vec<&'a str>,
     root: &'a str,
     trees: Vec<String>,
-}
-
-fn is_within(path: &str, tree: &str) -> bool {
-    path == tree || path.strip_prefix(tree).is_some_and(|rest| rest.starts_with('/'))
 }
 
 impl Dump<'_> {
@@ -103,16 +95,11 @@ impl Dump<'_> {
         is_within(path, self.root) || is_within(self.root, path)
     }
 
-    async fn copy_node(&self, path: &str, sink: &mut Sink) -> Result<()> {
-        let read = self.stores.zookeeper(path)?.get_full(path).await?;
-        read.map_or(Ok(()), |(value, stat)| sink.line(node(path, &value, &stat), json!({})))
-    }
-
     /// Copies either the ledgers or the rest.
     async fn copy_trees(&self, ledgers: bool, sink: &mut Sink) -> Result<()> {
         let mut open = vec!["/".to_owned()];
         for tree in self.separate.iter().filter(|tree| self.in_ledger_pass(tree) == ledgers) {
-            self.copy_node(tree, sink).await?;
+            sink.copy_node(self.stores, tree).await?;
             open.push((*tree).to_owned());
         }
         while let Some(path) = open.pop() {

@@ -3,6 +3,7 @@
 
 use trimtab_events::{Evidence, Guard};
 
+use super::listing::{Complete, Incomplete};
 use super::referrers::read_topic;
 use crate::managed_ledger::{cursor_references, topic_references};
 use crate::stores::tree::{Tree, retry_once};
@@ -53,18 +54,18 @@ pub(super) async fn first_changed<'a>(zk: &Zk, guards: &'a [Guard]) -> Result<Op
     Ok(None)
 }
 
-/// Fails if the topic at `path` or one of its cursors references the ledger or cannot be read.
-pub(super) async fn confirm_unreferenced(tree: &dyn Tree, path: &str, id: i64) -> std::result::Result<(), String> {
-    retry_once(|| tree.sync()).await.map_err(|e| e.to_string())?;
+/// Whether the topic at `path` or one of its cursors references the ledger.
+pub(super) async fn is_referenced(tree: &dyn Tree, path: &str, id: i64) -> Complete<bool> {
+    retry_once(|| tree.sync()).await?;
     let generation = tree.generation();
-    let topic = read_topic(tree, path).await?.ok_or_else(|| format!("{path} no longer exists"))?;
+    let topic = read_topic(tree, path).await?.ok_or_else(|| Incomplete::Gone(path.to_owned()))?;
     if tree.generation() != generation {
-        return Err(format!("a session was lost while {path} was read"));
+        return Err(Incomplete::SessionLost(path.to_owned()));
     }
-    let undecodable = |e| format!("{path} or one of its cursors cannot be decoded: {e}");
+    let undecodable = |e| Incomplete::UndecodableTopic(path.to_owned(), e);
     let mut referenced = topic_references(&topic.node.0).map_err(undecodable)?.iter().any(|(listed, _)| *listed == id);
     for (_, (value, _)) in &topic.cursors {
         referenced |= cursor_references(value).map_err(undecodable)?.positions == Some(id);
     }
-    if referenced { Err(format!("{path} references the ledger again")) } else { Ok(()) }
+    Ok(referenced)
 }

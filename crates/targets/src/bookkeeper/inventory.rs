@@ -1,12 +1,12 @@
 //! Inventories of unreferenced ledgers, for a live cluster and for a snapshot of its whole metadata tree.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use trimtab_events::{Candidate, OrphanCandidate, Scope, ledger_of_subject};
 
 use super::ledgers::layout_of;
@@ -15,15 +15,14 @@ use super::revalidate::read_candidate_with;
 use super::scan::{Surveyed, survey_with};
 use super::snapshot::survey_snapshot_with;
 use super::topology::Topology;
-use crate::snapshot::{Batches, Header, header, items};
+use crate::snapshot::{Emit, Header, SnapshotFile, items};
 use crate::stores::{Stores, cluster_identity};
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::pulsar::names::TopicName;
 use trimtab_target_api::pulsar::scope::ScopeFilter;
-use trimtab_target_api::{Class, Result, TargetError};
-use trimtab_target_api::{Finding, ZK_RIGHTS};
+use trimtab_target_api::{Class, Finding, Result, TargetError, ZK_RIGHTS};
 
 /// Items per batch from the survey thread to the consumer.
 const BATCH: usize = 64;
@@ -50,7 +49,7 @@ struct ReferencedBytes(Arc<Mutex<Option<u64>>>);
 
 impl ReferencedBytes {
     fn record(&self, surveyed: &Surveyed) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(surveyed.referenced_bytes());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(surveyed.survey.referenced_bytes);
     }
 
     fn get(&self) -> Option<u64> {
@@ -62,10 +61,11 @@ impl ReferencedBytes {
 pub struct LedgerInventory {
     matches: FilterMatches,
     referenced: ReferencedBytes,
-    stores: Stores,
-    revalidation: Stores,
-    options: LedgerOptions,
-    topology: Topology,
+    pub(super) stores: Stores,
+    /// The connections for revalidation and actions.
+    pub(super) revalidation: Stores,
+    pub(super) options: LedgerOptions,
+    pub(super) topology: Topology,
 }
 
 impl LedgerInventory {
@@ -77,14 +77,8 @@ impl LedgerInventory {
 
     /// As [`LedgerInventory::new`], with two sets of connections to the same stores.
     pub fn with_stores(stores: Stores, revalidation: Stores, options: LedgerOptions) -> LedgerInventory {
-        LedgerInventory {
-            topology: Topology::of(&stores),
-            stores,
-            revalidation,
-            options,
-            matches: FilterMatches::default(),
-            referenced: ReferencedBytes::default(),
-        }
+        let (matches, referenced) = Default::default();
+        LedgerInventory { topology: Topology::of(&stores), stores, revalidation, options, matches, referenced }
     }
 
     /// Declares that no other Pulsar cluster uses the BookKeeper, whatever the metadata suggests.
@@ -92,23 +86,6 @@ impl LedgerInventory {
     pub fn exclusive(mut self, exclusive: bool) -> Self {
         self.topology.exclusive = exclusive;
         self
-    }
-
-    /// The connections for revalidation and actions.
-    pub(super) fn revalidation(&self) -> &Stores {
-        &self.revalidation
-    }
-
-    pub(super) fn stores(&self) -> &Stores {
-        &self.stores
-    }
-
-    pub(super) fn topology(&self) -> Topology {
-        self.topology
-    }
-
-    pub(super) fn others(&self) -> &ExternalRoots {
-        &self.options.others
     }
 
     pub(super) fn root(&self) -> &str {
@@ -132,23 +109,12 @@ fn scope_filter(scope: &Scope, matches: &FilterMatches) -> Result<Option<ScopeFi
     if scope.is_all() { Ok(None) } else { ScopeFilter::new(scope).map(|filter| Some(filter.recording(matches))) }
 }
 
-/// Sends the candidates of a survey to `sink`, followed by its report.
-fn send_items(surveyed: Surveyed, filter: Option<&ScopeFilter>, sink: Batches<'_>) -> Result<()> {
-    let mut batch = Vec::with_capacity(BATCH);
-    let mut wanted = true;
+/// Sends the candidates of a survey to `emit`, followed by its report.
+fn send_items(surveyed: Surveyed, filter: Option<&ScopeFilter>, emit: Emit<'_>) -> Result<()> {
     let report = surveyed.candidates(&mut |candidate| {
-        if in_scope(filter, &candidate) {
-            batch.push(Item::Candidate(Candidate::Orphan(Box::new(candidate))));
-        }
-        if batch.len() == BATCH {
-            wanted = sink(std::mem::replace(&mut batch, Vec::with_capacity(BATCH)));
-        }
-        wanted
+        !in_scope(filter, &candidate) || emit(Item::Candidate(Candidate::Orphan(Box::new(candidate))))
     })?;
-    if wanted {
-        batch.push(Item::Surveyed(Box::new(report)));
-        sink(batch);
-    }
+    emit(Item::Surveyed(Box::new(report)));
     Ok(())
 }
 
@@ -175,11 +141,9 @@ impl Inventory for LedgerInventory {
             let surveyed =
                 survey_with(&self.stores, &self.options.root, &self.options.others, self.topology, now_ms()).await?;
             self.referenced.record(&surveyed);
-            Ok::<_, TargetError>(items(move |sink| send_items(surveyed, filter.as_ref(), sink)))
+            Ok::<_, TargetError>(items(BATCH, move |emit| send_items(surveyed, filter.as_ref(), emit)))
         };
-        stream::once(surveyed)
-            .flat_map(|items| items.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
-            .boxed()
+        stream::once(surveyed).try_flatten().boxed()
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
@@ -207,23 +171,20 @@ impl Inventory for LedgerInventory {
             if let Err(e) = self.stores.check_migration().await {
                 return vec![Finding::failed("metadata migration", &e, "use the store that the brokers use")];
             }
-            let missing = || {
-                Finding::bad(
-                    &name,
-                    "the node does not exist",
-                    "set pulsar.ledgers_root to BookKeeper's ledger root, relative to the chroot of the address",
-                )
-            };
             let found = match self.stores.get(&format!("{root}/LAYOUT")).await {
                 Ok(value) => value.map(|(value, _)| value),
                 Err(e) => return vec![Finding::failed(name, &e, ZK_RIGHTS)],
             };
             if found.is_none() && !matches!(self.stores.stat(root).await, Ok(Some(_))) {
-                return vec![missing()];
+                let advice =
+                    "set pulsar.ledgers_root to BookKeeper's ledger root, relative to the chroot of the address";
+                return vec![Finding::bad(name, "the node does not exist", advice)];
             }
             vec![match layout_of(found.as_deref()) {
                 Ok(_) => Finding::good(name, "the ledger layout is supported"),
-                Err(why) => Finding::bad(name, why, "trimtab cannot scan for unreferenced ledgers with this layout"),
+                Err(why) => {
+                    Finding::bad(name, why.to_string(), "trimtab cannot scan for unreferenced ledgers with this layout")
+                }
             }]
         }
         .boxed()
@@ -238,14 +199,11 @@ fn parse_ledger_id(subject: &str) -> Result<i64> {
 
 /// The ledgers in a snapshot of the whole metadata tree.
 pub struct LedgerSnapshot {
-    matches: FilterMatches,
+    file: SnapshotFile,
     referenced: ReferencedBytes,
-    path: PathBuf,
     options: LedgerOptions,
     topology: Topology,
     now_ms: i64,
-    header: Header,
-    lines: Arc<AtomicU64>,
 }
 
 impl LedgerSnapshot {
@@ -255,18 +213,9 @@ impl LedgerSnapshot {
     /// # Errors
     /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, options: LedgerOptions, at_ms: Option<i64>) -> Result<LedgerSnapshot> {
-        let header = header(path)?;
-        let now_ms = at_ms.or(header.taken_ms).unwrap_or_else(now_ms);
-        Ok(LedgerSnapshot {
-            path: path.to_owned(),
-            options,
-            topology: Topology::default(),
-            now_ms,
-            header,
-            lines: Arc::default(),
-            matches: FilterMatches::default(),
-            referenced: ReferencedBytes::default(),
-        })
+        let file = SnapshotFile::open(path)?;
+        let now_ms = at_ms.or(file.header.taken_ms).unwrap_or_else(now_ms);
+        Ok(LedgerSnapshot { file, options, topology: Topology::default(), now_ms, referenced: Default::default() })
     }
 
     /// Declares that no other Pulsar cluster uses the BookKeeper, whatever the metadata suggests.
@@ -278,13 +227,13 @@ impl LedgerSnapshot {
 
     /// The header from the file's first line.
     pub fn header(&self) -> &Header {
-        &self.header
+        &self.file.header
     }
 }
 
 impl Inventory for LedgerSnapshot {
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
-        self.matches.of(scope)
+        self.file.matches.of(scope)
     }
 
     fn referenced_bytes(&self) -> Option<u64> {
@@ -292,24 +241,25 @@ impl Inventory for LedgerSnapshot {
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
+        futures::future::ready(Ok(self.file.identity())).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
-        futures::future::ready(scope_filter(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
+        futures::future::ready(scope_filter(scope, &self.file.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
     }
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
-        let filter = match scope_filter(scope, &self.matches) {
+        let filter = match scope_filter(scope, &self.file.matches) {
             Ok(filter) => filter,
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
-        let (path, options, now_ms, lines) = (self.path.clone(), self.options.clone(), self.now_ms, self.lines.clone());
+        let (SnapshotFile { path, lines, .. }, options, now_ms) =
+            (self.file.clone(), self.options.clone(), self.now_ms);
         let (topology, referenced) = (self.topology, self.referenced.clone());
-        items(move |sink| {
+        items(BATCH, move |emit| {
             let surveyed = survey_snapshot_with(&path, &options.root, &options.others, topology, now_ms, &lines)?;
             referenced.record(&surveyed);
-            send_items(surveyed, filter.as_ref(), sink)
+            send_items(surveyed, filter.as_ref(), emit)
         })
     }
 
@@ -330,6 +280,6 @@ impl Inventory for LedgerSnapshot {
     }
 
     fn operations(&self) -> u64 {
-        self.lines.load(Ordering::Relaxed)
+        self.file.lines.load(Ordering::Relaxed)
     }
 }

@@ -12,8 +12,8 @@ use crate::stores::tree::Tree;
 use trimtab_target_api::pulsar::names::{ledger_id, ledger_path};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// The first ID that the hierarchical layout stores in the long form.
-const LONG_FROM: i64 = i32::MAX as i64;
+/// The first ID that the hierarchical layout stores in the long form. These IDs have their own generator.
+pub(super) const LONG_FROM: i64 = i32::MAX as i64;
 const LIST_ATTEMPTS: u32 = 3;
 /// Children of the ledger root that are not ledgers.
 const RESERVED_NAMES: [&str; 7] =
@@ -31,6 +31,15 @@ impl Layout {
     pub(crate) fn path(self, root: &str, id: i64) -> String {
         ledger_path(root, self.flat, self.long, id)
     }
+}
+
+/// Why the paths of ledgers are unknown.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum LayoutError {
+    #[error("unsupported BookKeeper ledger layout {0:?}")]
+    Unsupported(String),
+    #[error("BookKeeper's root {0} does not exist; set ledgers_root or --bookkeeper-metadata")]
+    NoRoot(String),
 }
 
 /// The kind of a node below the ledger root.
@@ -85,7 +94,7 @@ fn leaf_depth(relative: &str) -> usize {
 ///
 /// # Errors
 /// If the layout is not supported.
-pub(crate) fn layout_of(value: Option<&[u8]>) -> std::result::Result<Layout, String> {
+pub(crate) fn layout_of(value: Option<&[u8]>) -> std::result::Result<Layout, LayoutError> {
     let Some(value) = value else { return Ok(Layout::default()) };
     let text = String::from_utf8_lossy(value);
     let factory = text.lines().nth(1).and_then(|line| line.rsplit_once(':')).map_or("", |(factory, _)| factory);
@@ -93,7 +102,7 @@ pub(crate) fn layout_of(value: Option<&[u8]>) -> std::result::Result<Layout, Str
         "FlatLedgerManagerFactory" => Ok(Layout { flat: true, long: false }),
         "HierarchicalLedgerManagerFactory" | "LegacyHierarchicalLedgerManagerFactory" => Ok(Layout::default()),
         "LongHierarchicalLedgerManagerFactory" => Ok(Layout { flat: false, long: true }),
-        other => Err(format!("unsupported BookKeeper ledger layout {other:?}")),
+        other => Err(LayoutError::Unsupported(other.to_owned())),
     }
 }
 

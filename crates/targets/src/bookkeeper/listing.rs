@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use trimtab_target_api::Result;
+use trimtab_target_api::{Result, TargetError, Undecodable};
 
 use crate::stores::tree::{Listing, Tree};
 
@@ -22,9 +22,39 @@ pub(super) const READ_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The reason why a node could not be read completely, as it appears in the survey report.
-pub(super) type Incomplete = String;
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Incomplete {
+    #[error(transparent)]
+    Read(#[from] TargetError),
+    #[error("a session was lost while {0} was read")]
+    SessionLost(String),
+    #[error("{0} is listed but does not exist")]
+    Missing(String),
+    #[error("a cursor of {0} is listed but does not exist")]
+    MissingCursor(String),
+    #[error("{0} no longer exists")]
+    Gone(String),
+    #[error("{0} appeared while it was being listed")]
+    Appeared(String),
+    #[error("the children of {0} kept changing while they were read")]
+    ChildrenChanged(String),
+    #[error("the cursors of {0} kept changing while they were read")]
+    CursorsChanged(String),
+    #[error("unexpected node {0}")]
+    Unexpected(String),
+    #[error("cursor node {0} unexpectedly has children")]
+    CursorWithChildren(String),
+    #[error("{0} is nested more than {1} levels deep")]
+    TooDeep(String, u32),
+    #[error("cannot decode {0}: {1}")]
+    Undecodable(String, #[source] Undecodable),
+    #[error("{0} or one of its cursors cannot be decoded: {1}")]
+    UndecodableTopic(String, #[source] Undecodable),
+}
 
-pub(super) type ReadResult<'a> = BoxFuture<'a, Result<std::result::Result<Vec<String>, Incomplete>>>;
+pub(super) type Complete<T> = std::result::Result<T, Incomplete>;
+
+pub(super) type ReadResult<'a> = BoxFuture<'a, Result<Complete<Vec<String>>>>;
 
 /// Reads the listed children of one node, and returns the names of those that no longer exist.
 pub(super) trait ReadChildren: Send {
@@ -37,9 +67,9 @@ pub(super) async fn read_all_children(
     tree: &dyn Tree,
     path: &str,
     read: &mut dyn ReadChildren,
-) -> Result<std::result::Result<bool, Incomplete>> {
+) -> Result<Complete<bool>> {
     let mut done = BTreeSet::new();
-    let mut why = String::new();
+    let mut why = Incomplete::ChildrenChanged(path.to_owned());
     for attempt in 0..READ_ATTEMPTS {
         if attempt > 0 {
             tokio::time::sleep(RETRY_DELAY * 2_u32.pow(attempt - 1)).await;
@@ -63,7 +93,7 @@ pub(super) async fn read_all_children(
         let after = match tree.stat(path).await {
             Ok(after) => after,
             Err(e) => {
-                why = e.to_string();
+                why = e.into();
                 continue;
             }
         };
@@ -71,8 +101,8 @@ pub(super) async fn read_all_children(
             // A new session may return older data than the previous one.
             done.clear();
             why = match tree.sync().await {
-                Ok(()) => format!("a session was lost while {path} was read"),
-                Err(e) => e.to_string(),
+                Ok(()) => Incomplete::SessionLost(path.to_owned()),
+                Err(e) => e.into(),
             };
             continue;
         }
@@ -80,22 +110,21 @@ pub(super) async fn read_all_children(
             return Ok(Ok(true));
         }
         why = match gone.first() {
-            Some(name) => format!("{path}/{name} is listed but does not exist"),
-            None => format!("the children of {path} kept changing while they were read"),
+            Some(name) => Incomplete::Missing(format!("{path}/{name}")),
+            None => Incomplete::ChildrenChanged(path.to_owned()),
         };
     }
     Ok(Err(why))
 }
 
 /// Lists a node's children. A missing node is confirmed with a second kind of request.
-pub(super) async fn list_confirmed(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Listing>, Incomplete> {
+pub(super) async fn list_confirmed(tree: &dyn Tree, path: &str) -> Complete<Option<Listing>> {
     let generation = tree.generation();
-    if let Some(listed) = tree.children(path).await.map_err(|e| e.to_string())? {
+    if let Some(listed) = tree.children(path).await? {
         return Ok(Some(listed));
     }
-    match tree.stat(path).await {
-        Ok(None) if tree.generation() == generation => Ok(None),
-        Ok(_) => Err(format!("{path} appeared while it was being listed")),
-        Err(e) => Err(e.to_string()),
+    match tree.stat(path).await? {
+        None if tree.generation() == generation => Ok(None),
+        _ => Err(Incomplete::Appeared(path.to_owned())),
     }
 }

@@ -6,10 +6,7 @@ use prost::Message;
 use trimtab_events::{LedgerContent, LedgerStage};
 
 use crate::Undecodable;
-
-fn undecodable(why: impl std::fmt::Display) -> Undecodable {
-    Undecodable::new(why)
-}
+use crate::decode::undecodable;
 
 #[derive(Clone, PartialEq, Message)]
 struct RawState {

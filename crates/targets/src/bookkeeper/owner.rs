@@ -6,8 +6,7 @@
 use trimtab_events::{GuardKind, LedgerOwner, Marks, OwnedKind, TopicClass};
 
 use super::metadata::LedgerMetadata;
-use trimtab_target_api::pulsar::names::TopicName;
-use trimtab_target_api::pulsar::names::{SegmentName, encode};
+use trimtab_target_api::pulsar::names::{SegmentName, TopicName, encode};
 
 const APPLICATION: &str = "application";
 const COMPONENT: &str = "component";
@@ -112,17 +111,19 @@ fn managed_ledger_of(topic: &str) -> Result<String, Marks> {
     }
 }
 
-fn parse_topic_name(managed_ledger: &str) -> Result<TopicName, Marks> {
+fn parse_owner(kind: OwnedKind, managed_ledger: &str, cursor: Option<&str>) -> Result<LedgerOwner, Marks> {
     let unknown = || Marks::Unknown { why: format!("unrecognised managed ledger name {managed_ledger:?}") };
-    SegmentName::of_managed_ledger(managed_ledger)
+    let name = SegmentName::of_managed_ledger(managed_ledger)
         .map(|segment| segment.topic)
         .or_else(|| TopicName::of_managed_ledger(managed_ledger))
         .filter(|name| name.class != TopicClass::UnknownName)
-        .ok_or_else(unknown)
+        .ok_or_else(unknown)?;
+    let cursor = cursor.map(str::to_owned);
+    Ok(LedgerOwner { kind, topic: name.subject(), namespace: name.namespace, class: name.class, cursor })
 }
 
 fn topic_ownership(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>) -> Result<Ownership, Marks> {
-    let name = parse_topic_name(&managed_ledger)?;
+    let owner = parse_owner(kind, &managed_ledger, cursor)?;
     let topic = format!("/managed-ledgers/{managed_ledger}");
     let mut nodes = vec![(GuardKind::Topic, topic.clone())];
     match cursor {
@@ -137,13 +138,6 @@ fn topic_ownership(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>
         Some(cursor) => nodes.push((GuardKind::Cursor, format!("{topic}/{}", encode(cursor)))),
         None => {}
     }
-    let owner = LedgerOwner {
-        kind,
-        topic: name.subject(),
-        namespace: name.namespace,
-        class: name.class,
-        cursor: cursor.map(str::to_owned),
-    };
     Ok(Ownership { owner, nodes, managed_ledger })
 }
 
@@ -152,15 +146,8 @@ fn schema_ownership(id: &str) -> Result<Ownership, Marks> {
     let unknown = || Marks::Unknown { why: format!("unrecognised schema ID {id:?}") };
     let (namespace, encoded) = id.rsplit_once('/').ok_or_else(unknown)?;
     let managed_ledger = format!("{namespace}/persistent/{encoded}");
-    let name = parse_topic_name(&managed_ledger)?;
+    let owner = parse_owner(OwnedKind::Schema, &managed_ledger, None)?;
     let nodes = vec![(GuardKind::Schema, format!("/schemas/{id}"))];
-    let owner = LedgerOwner {
-        kind: OwnedKind::Schema,
-        topic: name.subject(),
-        namespace: name.namespace,
-        class: name.class,
-        cursor: None,
-    };
     Ok(Ownership { owner, nodes, managed_ledger })
 }
 

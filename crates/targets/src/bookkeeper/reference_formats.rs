@@ -6,11 +6,7 @@
 use prost::Message;
 
 use crate::Undecodable;
-use crate::managed_ledger::only_fields;
-
-fn undecodable(why: impl std::fmt::Display) -> Undecodable {
-    Undecodable::new(why)
-}
+use crate::decode::{only_fields, undecodable};
 
 #[derive(Clone, PartialEq, Message)]
 struct RawPosition {

@@ -2,10 +2,10 @@
 //! deletions.
 
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use trimtab_events::{Evidence, NamespaceState, ReferenceKind};
 
-use super::listing::{Incomplete, READ_ATTEMPTS, ReadChildren, ReadResult, read_all_children};
+use super::listing::{Complete, Incomplete, READ_ATTEMPTS, ReadChildren, ReadResult, read_all_children};
 use super::reference_formats::{hedwig_ranges, log_allocation, log_segment};
 use super::survey::Survey;
 use crate::stores::tree::{Tree, Valued, retry_once};
@@ -26,6 +26,13 @@ pub struct ExternalRoots {
     pub hedwig: String,
 }
 
+impl ExternalRoots {
+    pub(super) fn roots(&self) -> impl Iterator<Item = (ReferenceKind, &str)> {
+        let logs = self.distributed_logs.iter().map(|root| (ReferenceKind::DistributedLog, root.as_str()));
+        logs.chain([(ReferenceKind::Hedwig, self.hedwig.as_str())])
+    }
+}
+
 impl Default for ExternalRoots {
     fn default() -> Self {
         ExternalRoots {
@@ -35,18 +42,24 @@ impl Default for ExternalRoots {
     }
 }
 
-enum Child {
-    Read,
-    /// A server reported that the node does not exist.
-    Gone,
-}
-
 /// Records all ledger references in the survey.
 ///
 /// # Errors
 /// If the survey cannot be written. Read failures are recorded in the survey instead.
 pub(super) async fn read_references(tree: &dyn Tree, others: &ExternalRoots, survey: &mut Survey) -> Result<()> {
-    ReferenceReader { tree, survey }.read_all(others).await
+    check_migration(tree, survey).await;
+    let mut reader = ReferenceReader { tree, survey };
+    reader.sample_clock().await;
+    for kind in [NamespaceTree::Policies, NamespaceTree::Topics, NamespaceTree::Schemas] {
+        reader.read_namespaces(kind).await?;
+    }
+    for (kind, root) in others.roots() {
+        // Any failure in the tree of another system invalidates the whole survey.
+        if let Err(why) = reader.read_nested(root.to_owned(), kind, 0).await? {
+            reader.survey.invalidate(why);
+        }
+    }
+    Ok(())
 }
 
 struct ReferenceReader<'a> {
@@ -55,18 +68,6 @@ struct ReferenceReader<'a> {
 }
 
 impl ReferenceReader<'_> {
-    async fn read_all(&mut self, others: &ExternalRoots) -> Result<()> {
-        check_migration(self.tree, self.survey).await;
-        self.sample_clock().await;
-        for kind in [NamespaceTree::Policies, NamespaceTree::Topics, NamespaceTree::Schemas] {
-            self.read_namespaces(kind).await?;
-        }
-        for root in &others.distributed_logs {
-            self.read_external_tree(root, ReferenceKind::DistributedLog).await?;
-        }
-        self.read_external_tree(&others.hedwig, ReferenceKind::Hedwig).await
-    }
-
     /// Samples nodes whose timestamps serve as the cluster's clock. Failures are ignored, because a missing sample
     /// cannot make a ledger look older.
     async fn sample_clock(&mut self) {
@@ -98,23 +99,10 @@ impl ReferenceReader<'_> {
         Ok(())
     }
 
-    /// Reads the tree of another system. Any failure invalidates the whole survey.
-    async fn read_external_tree(&mut self, root: &str, kind: ReferenceKind) -> Result<()> {
-        if let Err(why) = self.read_nested(root.to_owned(), kind, 0).await? {
-            self.survey.invalidate(why);
-        }
-        Ok(())
-    }
-
-    fn read_nested(
-        &mut self,
-        path: String,
-        kind: ReferenceKind,
-        depth: u32,
-    ) -> BoxFuture<'_, Result<std::result::Result<bool, Incomplete>>> {
+    fn read_nested(&mut self, path: String, kind: ReferenceKind, depth: u32) -> BoxFuture<'_, Result<Complete<bool>>> {
         async move {
             if depth > MAX_DEPTH {
-                return Ok(Err(format!("{path} is nested more than {MAX_DEPTH} levels deep")));
+                return Ok(Err(Incomplete::TooDeep(path, MAX_DEPTH)));
             }
             let tree = self.tree;
             let mut nested = NestedReader { reader: self, path: path.clone(), kind, depth };
@@ -129,7 +117,7 @@ pub(super) async fn check_migration(tree: &dyn Tree, survey: &mut Survey) {
     match retry_once(|| tree.get(MIGRATION)).await {
         Ok(None) => {}
         Ok(Some((value, _))) => check_migration_flag(&value).unwrap_or_else(|why| survey.invalidate(why)),
-        Err(e) => survey.invalidate(e.to_string()),
+        Err(e) => survey.invalidate(e),
     }
 }
 
@@ -253,7 +241,7 @@ impl ReadChildren for NamespaceReader<'_, '_> {
                     let mut legacy = NamespaceReader { reader: self.reader, shard: self.shard, path: path.clone() };
                     read_all_children(legacy.reader.tree, &path, &mut legacy).await?
                 } else {
-                    Err(format!("unexpected node {path}"))
+                    Err(Incomplete::Unexpected(path))
                 };
                 match read {
                     Ok(true) => {}
@@ -315,65 +303,35 @@ pub(super) struct Topic {
 }
 
 /// Reads a consistent view of a topic and all its cursors. Returns `None` if the topic does not exist.
-pub(super) async fn read_topic(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Topic>, Incomplete> {
-    let mut why = String::new();
-    for _ in 0..READ_ATTEMPTS {
-        let node = match tree.get(path).await {
-            Ok(Some(node)) => node,
-            Ok(None) => return Ok(None),
-            Err(e) => {
-                why = e.to_string();
-                continue;
-            }
-        };
-        // Skip the listing only if the topic never had a cursor.
-        if node.1.children == 0 && node.1.children_version == 0 {
-            return Ok(Some(Topic { node, cursors: Vec::new() }));
-        }
-        let (names, stat) = match tree.children(path).await {
-            Ok(Some(listed)) => listed,
-            Ok(None) => return Ok(None),
-            Err(e) => {
-                why = e.to_string();
-                continue;
-            }
-        };
-        if !stat.same_children(&node.1) {
-            why = format!("the cursors of {path} kept changing while they were read");
-            continue;
-        }
-        match read_cursors(tree, path, names).await {
-            Ok(Some(cursors)) => return Ok(Some(Topic { node, cursors })),
-            Ok(None) => why = format!("a cursor of {path} is listed but does not exist"),
-            Err(e) => why = e,
+pub(super) async fn read_topic(tree: &dyn Tree, path: &str) -> Complete<Option<Topic>> {
+    for _ in 1..READ_ATTEMPTS {
+        if let Ok(topic) = read_topic_once(tree, path).await {
+            return Ok(topic);
         }
     }
-    Err(why)
+    read_topic_once(tree, path).await
 }
 
-/// Returns `None` if one of the cursors does not exist.
-async fn read_cursors(
-    tree: &dyn Tree,
-    path: &str,
-    names: Vec<String>,
-) -> std::result::Result<Option<Vec<(String, Valued)>>, Incomplete> {
-    let read = |name: String| async move {
-        let got = tree.get(&format!("{path}/{name}")).await;
-        (name, got)
-    };
-    let mut all = Vec::with_capacity(names.len());
-    let mut reads = stream::iter(names).map(read).buffered(CURSOR_WINDOW);
-    while let Some((name, got)) = reads.next().await {
-        match got {
-            Ok(Some((_, stat))) if stat.children > 0 => {
-                return Err(format!("cursor node {path}/{name} unexpectedly has children"));
-            }
-            Ok(Some(valued)) => all.push((name, valued)),
-            Ok(None) => return Ok(None),
-            Err(e) => return Err(e.to_string()),
-        }
+async fn read_topic_once(tree: &dyn Tree, path: &str) -> Complete<Option<Topic>> {
+    let Some(node) = tree.get(path).await? else { return Ok(None) };
+    // Skip the listing only if the topic never had a cursor.
+    if node.1.children == 0 && node.1.children_version == 0 {
+        return Ok(Some(Topic { node, cursors: Vec::new() }));
     }
-    Ok(Some(all))
+    let Some((names, stat)) = tree.children(path).await? else { return Ok(None) };
+    if !stat.same_children(&node.1) {
+        return Err(Incomplete::CursorsChanged(path.to_owned()));
+    }
+    let read = |name: String| async move {
+        let cursor = format!("{path}/{name}");
+        match tree.get(&cursor).await? {
+            Some((_, stat)) if stat.children > 0 => Err(Incomplete::CursorWithChildren(cursor.clone())),
+            Some(valued) => Ok((name, valued)),
+            None => Err(Incomplete::MissingCursor(path.to_owned())),
+        }
+    };
+    let cursors = stream::iter(names).map(read).buffered(CURSOR_WINDOW).try_collect().await?;
+    Ok(Some(Topic { node, cursors }))
 }
 
 /// Reads the schemas of a namespace. Those of namespaces from before Pulsar 2.0 are one level further down.
@@ -403,10 +361,10 @@ impl ReadChildren for SchemaReader<'_, '_> {
                     Ok(Some((value, stat))) if stat.children > 0 && value.is_empty() && !*legacy => {
                         legacy_namespaces.push(path)
                     }
-                    Ok(Some((_, stat))) if stat.children > 0 => failed = Some(format!("unexpected node {path}")),
+                    Ok(Some((_, stat))) if stat.children > 0 => failed = Some(Incomplete::Unexpected(path)),
                     Ok(Some((value, stat))) => reader.survey.record_schema(shard, &path, &value, &stat)?,
                     Ok(None) => gone.push(name),
-                    Err(e) => failed = Some(e.to_string()),
+                    Err(e) => failed = Some(e.into()),
                 }
             }
             drop(reads);
@@ -440,8 +398,8 @@ impl ReadChildren for NestedReader<'_, '_> {
                     continue;
                 }
                 match self.read_child(&name).await? {
-                    Ok(Child::Read) => {}
-                    Ok(Child::Gone) => gone.push(name),
+                    Ok(true) => {}
+                    Ok(false) => gone.push(name),
                     Err(why) => return Ok(Err(why)),
                 }
             }
@@ -452,12 +410,13 @@ impl ReadChildren for NestedReader<'_, '_> {
 }
 
 impl NestedReader<'_, '_> {
-    async fn read_child(&mut self, name: &str) -> Result<std::result::Result<Child, Incomplete>> {
+    /// Returns false if a server reported that the node does not exist.
+    async fn read_child(&mut self, name: &str) -> Result<Complete<bool>> {
         let path = format!("{}/{name}", self.path);
         let (value, stat) = match retry_once(|| self.reader.tree.get(&path)).await {
             Ok(Some(got)) => got,
-            Ok(None) => return Ok(Ok(Child::Gone)),
-            Err(e) => return Ok(Err(e.to_string())),
+            Ok(None) => return Ok(Ok(false)),
+            Err(e) => return Ok(Err(e.into())),
         };
         match external_references(self.kind, &path, &value) {
             Ok(ids) if ids.is_empty() => {}
@@ -465,10 +424,9 @@ impl NestedReader<'_, '_> {
             Err(why) => return Ok(Err(why)),
         }
         if stat.children == 0 && stat.children_version == 0 {
-            return Ok(Ok(Child::Read));
+            return Ok(Ok(true));
         }
-        let below = self.reader.read_nested(path, self.kind, self.depth + 1).await?;
-        Ok(below.map(|there| if there { Child::Read } else { Child::Gone }))
+        self.reader.read_nested(path, self.kind, self.depth + 1).await
     }
 }
 
@@ -476,11 +434,7 @@ impl NestedReader<'_, '_> {
 ///
 /// # Errors
 /// If the node is of a kind that holds references and its value cannot be decoded.
-pub(crate) fn external_references(
-    kind: ReferenceKind,
-    path: &str,
-    value: &[u8],
-) -> std::result::Result<Vec<i64>, Incomplete> {
+pub(super) fn external_references(kind: ReferenceKind, path: &str, value: &[u8]) -> Complete<Vec<i64>> {
     let mut parts = path.rsplit('/');
     let (name, parent) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let ids = match (kind, name, parent) {
@@ -489,5 +443,5 @@ pub(crate) fn external_references(
         (ReferenceKind::Hedwig, "ledgers", _) => hedwig_ranges(value),
         _ => Ok(Vec::new()),
     };
-    ids.map_err(|e| format!("cannot decode {path}: {e}"))
+    ids.map_err(|e| Incomplete::Undecodable(path.to_owned(), e))
 }

@@ -12,22 +12,13 @@ use super::survey::{Survey, decode_owner, shard_of};
 use super::topology::Topology;
 use crate::stores::tree::{Tree, retry_once};
 use trimtab_target_api::Result;
-use trimtab_target_api::pulsar::names::TopicName;
-use trimtab_target_api::pulsar::names::encode;
+use trimtab_target_api::pulsar::names::{TopicName, encode};
 
 /// Reads a ledger and all metadata of its owner. Returns `None` if the ledger does not exist. Evidence that needs a
 /// full scan (the highest referenced ID, missing ledgers, earlier observations) is left unknown.
 ///
 /// # Errors
 /// If the ledger cannot be read. Other read failures make the affected evidence unknown.
-pub async fn read_candidate(tree: &dyn Tree, root: &str, id: i64, now_ms: i64) -> Result<Option<OrphanCandidate>> {
-    read_candidate_with(tree, root, id, Topology::default(), now_ms).await
-}
-
-/// As [`read_candidate`], for a given topology.
-///
-/// # Errors
-/// As [`read_candidate`].
 pub async fn read_candidate_with(
     tree: &dyn Tree,
     root: &str,
@@ -39,7 +30,7 @@ pub async fn read_candidate_with(
     retry_once(|| tree.sync()).await?;
     let generation = tree.generation();
     let (layout, _) = read_layout(tree, root).await?;
-    survey.set_layout(layout);
+    survey.layout = layout;
     survey.set_allocated(read_allocated_ids(tree, root, layout).await);
     let path = survey.path_of(id);
     let Some((value, stat)) = retry_once(|| tree.get(&path)).await? else { return Ok(None) };
@@ -96,7 +87,7 @@ async fn read_owner(tree: &dyn Tree, owned: &Ownership, survey: &mut Survey) -> 
         match retry_once(|| tree.get(&path)).await {
             Ok(Some((value, stat))) => survey.record_schema(&shard, &path, &value, &stat)?,
             Ok(None) => confirm_absent(tree, &shard, &path, survey).await,
-            Err(e) => survey.mark_incomplete(&shard, e.to_string()),
+            Err(e) => survey.mark_incomplete(&shard, e),
         }
     }
     read_namespace(tree, &owned.owner.namespace, survey).await;
@@ -108,7 +99,7 @@ async fn confirm_absent(tree: &dyn Tree, shard: &str, path: &str, survey: &mut S
     match retry_once(|| tree.stat(path)).await {
         Ok(None) => {}
         Ok(Some(_)) => survey.mark_incomplete(shard, format!("{path} appeared while it was being read")),
-        Err(e) => survey.mark_incomplete(shard, e.to_string()),
+        Err(e) => survey.mark_incomplete(shard, e),
     }
 }
 
@@ -124,8 +115,8 @@ async fn read_namespace(tree: &dyn Tree, name: &str, survey: &mut Survey) {
                     "{root} does not exist; the policies may be in a separate configuration store"
                 ));
             }
-            Err(e) => survey.mark_policies_unknown(e.to_string()),
+            Err(e) => survey.mark_policies_unknown(e),
         },
-        Err(e) => survey.mark_policies_unknown(e.to_string()),
+        Err(e) => survey.mark_policies_unknown(e),
     }
 }

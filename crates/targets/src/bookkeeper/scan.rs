@@ -15,22 +15,10 @@ const PAGE: usize = 1000;
 
 /// A finished survey, ready to produce candidates.
 pub struct Surveyed {
-    survey: Survey,
+    pub(super) survey: Survey,
 }
 
 impl Surveyed {
-    pub(crate) fn new(survey: Survey) -> Surveyed {
-        Surveyed { survey }
-    }
-
-    pub(super) fn referenced_bytes(&self) -> u64 {
-        self.survey.referenced_bytes
-    }
-
-    pub(super) fn survey_mut(&mut self) -> &mut Survey {
-        &mut self.survey
-    }
-
     /// Passes each unreferenced ledger to `each` in ID order, until it returns false. Earlier observations are not
     /// filled in.
     ///
@@ -38,7 +26,7 @@ impl Surveyed {
     /// If the survey's temporary database cannot be read.
     pub fn candidates(mut self, each: &mut dyn FnMut(OrphanCandidate) -> bool) -> Result<SurveyReport> {
         self.survey.candidates(each)?;
-        Ok(self.survey.into_report())
+        Ok(self.survey.report)
     }
 }
 
@@ -47,14 +35,6 @@ impl Surveyed {
 /// # Errors
 /// If the ledger root cannot be listed, or the temporary database cannot be written. Other read failures make the
 /// affected evidence unknown.
-pub async fn survey(tree: &dyn Tree, root: &str, others: &ExternalRoots, now_ms: i64) -> Result<Surveyed> {
-    survey_with(tree, root, others, Topology::default(), now_ms).await
-}
-
-/// As [`survey`], for a given topology.
-///
-/// # Errors
-/// As [`survey`].
 pub async fn survey_with(
     tree: &dyn Tree,
     root: &str,
@@ -66,7 +46,7 @@ pub async fn survey_with(
     retry_once(|| tree.sync()).await?;
     let before = read_layout(tree, root).await?;
     survey.set_allocated(read_allocated_ids(tree, root, before.0).await);
-    survey.set_layout(before.0);
+    survey.layout = before.0;
     ledgers::list(tree, root, before.0, &mut survey).await?;
     if read_layout(tree, root).await? != before {
         survey.invalidate_listing(format!("{root}/LAYOUT changed while ledgers were listed"));
@@ -120,7 +100,7 @@ async fn read_unreferenced(tree: &dyn Tree, survey: &mut Survey) -> Result<()> {
                 Ok(Some((value, stat))) => survey.record_metadata(id, Ok((&value, stat)))?,
                 // Deleted since it was listed.
                 Ok(None) => {}
-                Err(e) => survey.record_metadata(id, Err(e.to_string()))?,
+                Err(e) => survey.record_metadata(id, Err(e))?,
             }
         }
     }

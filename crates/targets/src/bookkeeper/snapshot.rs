@@ -14,16 +14,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use trimtab_events::{Evidence, ReferenceKind, Unread};
 
 use super::dump::Origin;
-use super::ledgers::{Entry, Layout, allocated_ids, classify, id_range, layout_of};
+use super::ledgers::{Entry, Layout, LayoutError, allocated_ids, classify, id_range, layout_of};
+use super::listing::Incomplete;
 use super::referrers::{ExternalRoots, external_references, namespace_state};
 use super::scan::Surveyed;
 use super::survey::Survey;
 use super::topology::{CLUSTERS, GLOBAL_CLUSTER, Topology, other_tree_sign, registered_clusters_sign};
+use crate::snapshot::{Line, Lines, NodeResult, header, invalid, parse_line};
 use crate::stores::{MIGRATION, check_migration_flag};
-use crate::zk::Stat;
 use trimtab_target_api::Result;
-
-use crate::snapshot::{Line, Lines, header, invalid, parse_line};
 
 const MANAGED: &str = "/managed-ledgers";
 const SCHEMAS: &str = "/schemas";
@@ -32,24 +31,10 @@ pub(super) const POLICIES: &str = "/admin/policies";
 const BATCH: usize = 4096;
 
 /// Surveys a snapshot. `root` is BookKeeper's ledger root, `now_ms` is the reference time for ages, and `count` is
-/// incremented for each line read.
+/// incremented for each line read. Which stores are separate is taken from the file.
 ///
 /// # Errors
 /// If the file cannot be read, is corrupt, or does not cover the whole tree.
-pub fn survey_snapshot(
-    file: &Path,
-    root: &str,
-    others: &ExternalRoots,
-    now_ms: i64,
-    count: &AtomicU64,
-) -> Result<Surveyed> {
-    survey_snapshot_with(file, root, others, Topology::default(), now_ms, count)
-}
-
-/// As [`survey_snapshot`], for a given topology. Which stores are separate is taken from the file.
-///
-/// # Errors
-/// As [`survey_snapshot`].
 pub fn survey_snapshot_with(
     file: &Path,
     root: &str,
@@ -73,7 +58,7 @@ pub fn survey_snapshot_with(
         let sign = origin.as_ref().map_or_else(|| pass.clusters_sign(), |origin| origin.other_cluster.clone());
         pass.survey.note_other_cluster(sign);
         // The LAYOUT node can be anywhere in the file. If it differs from the assumed layout, repeat the pass.
-        match pass.finish().map_err(|why| invalid(file, why))? {
+        match pass.finish(file)? {
             (survey, found) if found == layout => break survey,
             (_, found) => layout = found,
         }
@@ -83,20 +68,20 @@ pub fn survey_snapshot_with(
     for_each_line(file, count, &mut |line| {
         let Some(relative) = below(&line.path, root) else { return Ok(()) };
         if let Entry::Ledger(id) = classify(relative, layout)
-            && survey.is_unreferenced(id).map_err(|e| e.to_string())?
+            && survey.is_unreferenced(id)?
         {
-            let stat = decode_line(line, &mut value)?;
-            survey.record_metadata(id, Ok((&value, stat))).map_err(|e| e.to_string())?;
+            let stat = line.decoded(&mut value)?;
+            survey.record_metadata(id, Ok((&value, stat)))?;
         }
         Ok(())
     })?;
-    Ok(Surveyed::new(survey))
+    Ok(Surveyed { survey })
 }
 
 pub(super) fn for_each_line(
     file: &Path,
     count: &AtomicU64,
-    take: &mut dyn FnMut(&Line<'_>) -> std::result::Result<(), String>,
+    take: &mut dyn FnMut(&Line<'_>) -> NodeResult,
 ) -> Result<()> {
     let mut lines = Lines::open(file)?;
     while lines.next_line()? {
@@ -105,10 +90,6 @@ pub(super) fn for_each_line(
         count.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())
-}
-
-fn decode_line(line: &Line<'_>, value: &mut Vec<u8>) -> std::result::Result<Stat, String> {
-    line.decoded(value)
 }
 
 /// The path relative to `root`, without a leading slash.
@@ -141,7 +122,7 @@ struct FirstPass<'o> {
     root: String,
     others: &'o ExternalRoots,
     layout: Layout,
-    found_layout: Option<std::result::Result<Layout, String>>,
+    found_layout: Option<std::result::Result<Layout, LayoutError>>,
     /// The ancestors of the required trees, each with its recorded child count and the count found in the file.
     ancestors: BTreeMap<String, (Option<u64>, u64)>,
     /// The required trees and nodes that the file contains.
@@ -166,7 +147,7 @@ impl FirstPass<'_> {
         layout: Layout,
     ) -> Result<FirstPass<'o>> {
         let mut survey = Survey::new(root, topology, now_ms)?;
-        survey.set_layout(layout);
+        survey.layout = layout;
         survey.set_allocated(Evidence::Unknown(format!("the snapshot has no {root}/idgen")));
         let mut ancestors = BTreeMap::new();
         for tree in required_trees(root, others) {
@@ -194,14 +175,15 @@ impl FirstPass<'_> {
         })
     }
 
-    fn record_line(&mut self, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_line(&mut self, line: &Line<'_>) -> NodeResult {
         let path = &*line.path;
         if let Some(relative) = below(path, &self.root) {
             return self.record_ledger_node(relative, line);
         }
         self.count_ancestor_child(path, line);
         self.survey.note_other_cluster(other_tree_sign(path, &self.root));
-        if path == MANAGED || path == SCHEMAS || path == POLICIES || self.is_external_root(path) || path == self.root {
+        if [MANAGED, SCHEMAS, POLICIES, &self.root].contains(&path) || self.others.roots().any(|(_, root)| root == path)
+        {
             self.present.insert(path.to_owned());
         }
         if path == self.root {
@@ -225,7 +207,7 @@ impl FirstPass<'_> {
             }
             self.clusters.1 |= below(path, CLUSTERS) == Some(GLOBAL_CLUSTER);
             if path == MIGRATION {
-                decode_line(line, &mut self.value)?;
+                line.decoded(&mut self.value)?;
                 check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.invalidate_listing(why));
                 self.present.insert(path.to_owned());
             }
@@ -238,18 +220,18 @@ impl FirstPass<'_> {
 
     // ---- ledgers
 
-    fn record_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> NodeResult {
         let parent = relative.rsplit_once('/').map_or("", |(parent, _)| parent);
         match classify(relative, self.layout) {
             Entry::Reserved => {
                 match relative {
                     "idgen" if !self.layout.flat => {
                         let stat = line.stat();
-                        let handed_out = allocated_ids(stat.children_version, stat.children);
-                        self.survey.set_allocated(Evidence::Present(handed_out));
+                        let allocated = allocated_ids(stat.children_version, stat.children);
+                        self.survey.set_allocated(Evidence::Present(allocated));
                     }
                     "LAYOUT" => {
-                        decode_line(line, &mut self.value)?;
+                        line.decoded(&mut self.value)?;
                         self.found_layout = Some(layout_of(Some(&self.value)));
                     }
                     _ => {}
@@ -278,8 +260,8 @@ impl FirstPass<'_> {
         Ok(())
     }
 
-    fn flush(&mut self) -> std::result::Result<(), String> {
-        self.survey.record_ledgers(&self.ids).map_err(|e| e.to_string())?;
+    fn flush(&mut self) -> Result<()> {
+        self.survey.record_ledgers(&self.ids)?;
         self.ids.clear();
         Ok(())
     }
@@ -307,12 +289,7 @@ impl FirstPass<'_> {
             Group::Upper => &mut self.upper[0],
             Group::Policies => &mut self.upper[1],
             Group::External => &mut self.upper[2],
-            Group::Shard(shard) => {
-                if !self.sums.contains_key(shard) {
-                    self.sums.insert(shard.to_owned(), 0);
-                }
-                self.sums.entry(shard.to_owned()).or_default()
-            }
+            Group::Shard(shard) => self.sums.entry(shard.to_owned()).or_default(),
         }
     }
 
@@ -330,7 +307,7 @@ impl FirstPass<'_> {
         shard
     }
 
-    fn record_managed_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_managed_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> NodeResult {
         let Some(shard) = self.checksum_namespace_node(relative, line) else { return Ok(()) };
         let parts: Vec<&str> = relative.split('/').skip(2).collect();
         let cursor = match parts.as_slice() {
@@ -342,77 +319,60 @@ impl FirstPass<'_> {
             [_, "persistent", _] | ["segment", _, _] => false,
             [_, "persistent", _, _] | ["segment", _, _, _] => true,
             _ => {
-                self.survey.mark_incomplete(shard, format!("unexpected node {}", line.path));
+                self.survey.mark_incomplete(shard, Incomplete::Unexpected(line.path.to_string()));
                 return Ok(());
             }
         };
-        let stat = decode_line(line, &mut self.value)?;
+        let stat = line.decoded(&mut self.value)?;
         let recorded = if !cursor {
             self.survey.record_topic(shard, &line.path, &self.value, &stat)
         } else {
             if stat.children > 0 {
-                self.survey.mark_incomplete(shard, format!("cursor node {} unexpectedly has children", line.path));
+                self.survey.mark_incomplete(shard, Incomplete::CursorWithChildren(line.path.to_string()));
             }
             self.survey.record_cursor(shard, &line.path, &self.value, &stat)
         };
-        recorded.map_err(|e| e.to_string())
+        Ok(recorded?)
     }
 
-    fn record_schema_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_schema_node(&mut self, relative: &str, line: &Line<'_>) -> NodeResult {
         let Some(shard) = self.checksum_namespace_node(relative, line) else { return Ok(()) };
         let depth = relative.split('/').count();
-        let stat = decode_line(line, &mut self.value)?;
+        let stat = line.decoded(&mut self.value)?;
         match depth {
             2 => Ok(()),
             // A namespace from before Pulsar 2.0.
             3 if stat.children > 0 && self.value.is_empty() => Ok(()),
-            3 | 4 if stat.children == 0 => {
-                self.survey.record_schema(shard, &line.path, &self.value, &stat).map_err(|e| e.to_string())
-            }
+            3 | 4 if stat.children == 0 => Ok(self.survey.record_schema(shard, &line.path, &self.value, &stat)?),
             _ => {
-                self.survey.mark_incomplete(shard, format!("unexpected node {}", line.path));
+                self.survey.mark_incomplete(shard, Incomplete::Unexpected(line.path.to_string()));
                 Ok(())
             }
         }
     }
 
-    fn record_policies_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_policies_node(&mut self, relative: &str, line: &Line<'_>) -> NodeResult {
         self.add_to_checksums(Group::Policies, (!relative.is_empty()).then_some(Group::Policies), line);
         if relative.split('/').count() == 2 {
-            let stat = decode_line(line, &mut self.value)?;
+            let stat = line.decoded(&mut self.value)?;
             self.survey.record_policy_times(&stat);
             self.survey.record_namespace(relative, namespace_state(&self.value));
         }
         Ok(())
     }
 
-    fn external_roots(&self) -> impl Iterator<Item = (ReferenceKind, &str)> {
-        let logs = self.others.distributed_logs.iter().map(|root| (ReferenceKind::DistributedLog, root.as_str()));
-        logs.chain([(ReferenceKind::Hedwig, self.others.hedwig.as_str())])
-    }
-
-    fn is_external_root(&self, path: &str) -> bool {
-        self.external_roots().any(|(_, root)| root == path)
-    }
-
     /// The kind of the external tree that contains `path`, and whether `path` is its root.
     fn external_tree_of(&self, path: &str) -> Option<(ReferenceKind, bool)> {
-        let found = self.external_roots().find(|(_, root)| *root == path || below(path, root).is_some());
+        let found = self.others.roots().find(|(_, root)| *root == path || below(path, root).is_some());
         found.map(|(kind, root)| (kind, root == path))
     }
 
-    fn record_external_node(
-        &mut self,
-        kind: ReferenceKind,
-        path: &str,
-        top: bool,
-        line: &Line<'_>,
-    ) -> std::result::Result<(), String> {
+    fn record_external_node(&mut self, kind: ReferenceKind, path: &str, top: bool, line: &Line<'_>) -> NodeResult {
         self.add_to_checksums(Group::External, (!top).then_some(Group::External), line);
-        let stat = decode_line(line, &mut self.value)?;
+        let stat = line.decoded(&mut self.value)?;
         match external_references(kind, path, &self.value) {
             Ok(ids) if ids.is_empty() => Ok(()),
-            Ok(ids) => self.survey.record_external(kind, path, &ids, &stat).map_err(|e| e.to_string()),
+            Ok(ids) => Ok(self.survey.record_external(kind, path, &ids, &stat)?),
             Err(why) => {
                 self.survey.invalidate(why);
                 Ok(())
@@ -466,10 +426,10 @@ impl FirstPass<'_> {
         }
     }
 
-    fn finish(mut self) -> std::result::Result<(Survey, Layout), String> {
-        self.flush()?;
+    fn finish(mut self, file: &Path) -> Result<(Survey, Layout)> {
+        self.flush().map_err(|e| invalid(file, e))?;
         if !self.present.contains(&self.root) {
-            return Err(format!("the snapshot does not contain the ledger root {}", self.root));
+            return Err(invalid(file, format!("the snapshot does not contain the ledger root {}", self.root)));
         }
         for (directory, (expected, seen)) in &self.directories {
             if *expected != Some(*seen) {
@@ -507,7 +467,7 @@ impl FirstPass<'_> {
         for shard in self.sums.iter().filter(|(_, sum)| **sum != 0).map(|(shard, _)| shard) {
             self.survey.mark_incomplete(shard, "the snapshot lacks nodes of this namespace");
         }
-        let layout = self.found_layout.unwrap_or(Ok(Layout::default()))?;
+        let layout = self.found_layout.unwrap_or(Ok(Layout::default())).map_err(|e| invalid(file, e))?;
         Ok((self.survey, layout))
     }
 }

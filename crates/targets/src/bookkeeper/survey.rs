@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use rusqlite::{Connection, params};
 use trimtab_events::{Evidence, LedgerContent, Marks, NamespaceState, ReferenceKind, SurveyReport, Unread};
 
-use super::ledgers::Layout;
-use super::metadata::{LedgerMetadata, full_metadata};
+use super::ledgers::{LONG_FROM, Layout};
+use super::metadata::full_metadata;
 use super::owner::{Ownership, identify_owner};
 use super::reference_formats;
 use super::timeline::{TimeBounds, Timeline};
@@ -28,8 +28,6 @@ use trimtab_target_api::{Class, Result, TargetError};
 
 /// The most examples that the report keeps per finding.
 const MAX_EXAMPLES: usize = 100;
-/// BookKeeper allocates IDs from this one on with a different generator.
-const LONG_FROM: i64 = i32::MAX as i64;
 
 fn db_error(e: rusqlite::Error) -> TargetError {
     let why = format!("{e}; check the free space in the temporary directory");
@@ -52,7 +50,7 @@ struct Shard {
 pub(crate) struct Survey {
     db: Connection,
     root: String,
-    layout: Layout,
+    pub(super) layout: Layout,
     topology: Topology,
     /// A sign that another cluster uses the BookKeeper.
     other_cluster: Option<String>,
@@ -63,12 +61,12 @@ pub(crate) struct Survey {
     listing_invalid: Option<String>,
     /// Why the set of namespaces with policies is unknown.
     policies_unknown: Option<String>,
-    handed_out: Evidence<i64>,
-    highest_named: Option<i64>,
+    allocated: Evidence<i64>,
+    highest_referenced: Option<i64>,
     unread: Vec<Unread>,
     timeline: Timeline,
     order: TimeBounds,
-    report: SurveyReport,
+    pub(super) report: SurveyReport,
     /// The size of the existing ledgers that topics list. Other references have no size.
     pub(super) referenced_bytes: u64,
 }
@@ -101,8 +99,8 @@ impl Survey {
             broken: None,
             listing_invalid: None,
             policies_unknown: None,
-            handed_out: Evidence::not_read(),
-            highest_named: None,
+            allocated: Evidence::not_read(),
+            highest_referenced: None,
             unread: Vec::new(),
             timeline: Timeline::new(now_ms),
             order: TimeBounds::default(),
@@ -111,33 +109,25 @@ impl Survey {
         })
     }
 
-    pub(crate) fn layout(&self) -> Layout {
-        self.layout
-    }
-
-    pub(crate) fn set_layout(&mut self, layout: Layout) {
-        self.layout = layout;
-    }
-
     /// The path of a ledger's node in the current layout.
     pub(crate) fn path_of(&self, id: i64) -> String {
         self.layout.path(&self.root, id)
     }
 
     /// Sets the first unallocated ledger ID. It must have been read before the ledgers and references.
-    pub(crate) fn set_allocated(&mut self, handed_out: Evidence<i64>) {
-        self.handed_out = handed_out;
+    pub(crate) fn set_allocated(&mut self, allocated: Evidence<i64>) {
+        self.allocated = allocated;
     }
 
     /// Invalidates the whole survey, so that no ledger is deleted. The first reason is reported.
-    pub(crate) fn invalidate(&mut self, why: impl Into<String>) {
-        self.broken.get_or_insert(why.into());
+    pub(crate) fn invalidate(&mut self, why: impl ToString) {
+        self.broken.get_or_insert(why.to_string());
     }
 
     /// As `invalidate`, if the list of ledgers cannot be trusted either.
-    pub(crate) fn invalidate_listing(&mut self, why: String) {
-        self.invalidate(&why);
-        self.listing_invalid.get_or_insert(why);
+    pub(crate) fn invalidate_listing(&mut self, why: impl ToString) {
+        self.listing_invalid.get_or_insert(why.to_string());
+        self.invalidate(why);
     }
 
     pub(crate) fn record_times(&mut self, stat: &Stat) {
@@ -184,15 +174,12 @@ impl Survey {
     // ---- references
 
     fn shard(&mut self, name: &str) -> &mut Shard {
-        if !self.shards.contains_key(name) {
-            self.shards.insert(name.to_owned(), Shard::default());
-        }
         self.shards.entry(name.to_owned()).or_default()
     }
 
     /// Marks a namespace as not completely read. The first reason is reported.
-    pub(crate) fn mark_incomplete(&mut self, shard: &str, why: impl Into<String>) {
-        self.shard(shard).problem.get_or_insert(why.into());
+    pub(crate) fn mark_incomplete(&mut self, shard: &str, why: impl ToString) {
+        self.shard(shard).problem.get_or_insert(why.to_string());
     }
 
     /// Records the state of a namespace's policies.
@@ -201,33 +188,23 @@ impl Survey {
     }
 
     /// Records that the namespaces with policies could not all be listed.
-    pub(crate) fn mark_policies_unknown(&mut self, why: impl Into<String>) {
-        self.policies_unknown.get_or_insert(why.into());
+    pub(crate) fn mark_policies_unknown(&mut self, why: impl ToString) {
+        self.policies_unknown.get_or_insert(why.to_string());
     }
 
     fn insert_owner(&mut self, path: &str, stat: &Stat, in_cursor_ledger: bool, listed: &[(i64, bool)]) -> Result<i64> {
         self.record_times(stat);
         let mut insert =
             self.db.prepare_cached("INSERT INTO owner VALUES(NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?)").map_err(db_error)?;
-        let (created, modified) = (stat.created_zxid, stat.modified_zxid);
+        let Stat { version, created_zxid: created, modified_zxid: modified, created_ms, modified_ms, .. } = stat;
         let ids = || listed.iter().map(|(id, _)| *id);
         let (first, last) = (ids().min(), ids().max());
-        let row = params![
-            path,
-            stat.version,
-            created,
-            modified,
-            stat.modified_ms,
-            in_cursor_ledger,
-            stat.created_ms,
-            first,
-            last
-        ];
+        let row = params![path, version, created, modified, modified_ms, in_cursor_ledger, created_ms, first, last];
         insert.insert(row).map_err(db_error)
     }
 
     fn record_reference(&mut self, id: i64, kind: ReferenceKind, owner: i64, bytes: Option<i64>) -> Result<()> {
-        self.highest_named = self.highest_named.max(Some(id));
+        self.highest_referenced = self.highest_referenced.max(Some(id));
         *self.report.references.entry(kind.name().to_owned()).or_default() += 1;
         let mut insert = self.db.prepare_cached("INSERT INTO reference VALUES(?, ?, ?, ?)").map_err(db_error)?;
         insert.execute(params![id, kind_to_number(kind), owner, bytes]).map_err(db_error)?;
@@ -306,13 +283,11 @@ pub(super) fn decode_owner(value: &[u8]) -> Option<Ownership> {
 
 /// Decodes a ledger's content and owner. `why` is the error of a failed read.
 fn decode_ledger(value: &[u8], why: Option<String>) -> (Evidence<LedgerContent>, Marks, Option<Ownership>) {
-    let decoded = match why {
-        Some(why) => Err(why),
-        None => full_metadata(value).map_err(|e| e.to_string()),
-    };
-    let ledger: LedgerMetadata = match decoded {
-        Ok(ledger) => ledger,
-        Err(why) => return (Evidence::Unknown(why.clone()), Marks::Unknown { why }, None),
+    let unknown = |why: String| (Evidence::Unknown(why.clone()), Marks::Unknown { why }, None);
+    let ledger = match (why, full_metadata(value)) {
+        (Some(why), _) => return unknown(why),
+        (None, Err(e)) => return unknown(e.to_string()),
+        (None, Ok(ledger)) => ledger,
     };
     match identify_owner(&ledger) {
         Ok(owned) => (Evidence::Present(ledger.content), Marks::Pulsar(owned.owner.clone()), Some(owned)),

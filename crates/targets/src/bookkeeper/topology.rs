@@ -6,7 +6,7 @@ use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use trimtab_events::{Evidence, GuardKind, OrphanCandidate, OwnedKind};
 
-use super::listing::list_confirmed;
+use super::listing::{Complete, list_confirmed};
 use crate::stores::Stores;
 use crate::stores::tree::{Tree, retry_once};
 
@@ -62,7 +62,7 @@ impl Topology {
     }
 }
 
-async fn search(tree: &dyn Tree, root: &str) -> Result<Option<String>, String> {
+async fn search(tree: &dyn Tree, root: &str) -> Complete<Option<String>> {
     let clusters = list(tree, CLUSTERS).await?.iter().filter(|name| *name != GLOBAL_CLUSTER).count();
     if let Some(sign) = registered_clusters_sign(clusters as u64) {
         return Ok(Some(sign));
@@ -80,7 +80,7 @@ async fn search(tree: &dyn Tree, root: &str) -> Result<Option<String>, String> {
         };
         let mut probes = stream::iter(list(tree, &format!("/{top}")).await?).map(probe).buffered(tree.window());
         while let Some(probed) = probes.next().await {
-            if let Some(sign) = probed.map_err(|e| e.to_string())? {
+            if let Some(sign) = probed? {
                 return Ok(Some(sign));
             }
         }
@@ -89,7 +89,7 @@ async fn search(tree: &dyn Tree, root: &str) -> Result<Option<String>, String> {
 }
 
 /// Retries once, because a failure restarts the grace period of every orphan.
-async fn list(tree: &dyn Tree, path: &str) -> Result<Vec<String>, String> {
+async fn list(tree: &dyn Tree, path: &str) -> Complete<Vec<String>> {
     let listed = match list_confirmed(tree, path).await {
         Ok(listed) => listed,
         Err(_) => list_confirmed(tree, path).await?,

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use trimtab_events::{Evidence, Position, Seen};
 
 use super::client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient, MAX_REDIRECTS};
-use super::inventory::{HedwigInventory, Ownership, Release};
-use super::topic::{Ledgers, Settings, TopicSubscriber, signed};
+use super::inventory::{HedwigInventory, Release};
+use super::topic::{Ledgers, TopicSubscriber, signed};
 use super::znodes::{HubAddress, MessageId, Subscription};
 use crate::outgoing::Checked;
 use crate::{Calls, Permit, RateLimiter};
@@ -215,6 +215,8 @@ enum EarlyExit {
     Error(TargetError),
 }
 
+type Step<T> = std::result::Result<T, EarlyExit>;
+
 impl From<TargetError> for EarlyExit {
     fn from(error: TargetError) -> EarlyExit {
         EarlyExit::Error(error)
@@ -279,12 +281,7 @@ impl HedwigAct {
         }
     }
 
-    async fn run_steps(
-        &self,
-        request: &Move<'_>,
-        visit: &mut Visit,
-        permit: &Permit,
-    ) -> std::result::Result<Outcome, EarlyExit> {
+    async fn run_steps(&self, request: &Move<'_>, visit: &mut Visit, permit: &Permit) -> Step<Outcome> {
         let settings = self.inventory.settings();
         if settings.is_hub_subscriber(request.subscriber) && !settings.gone_regions.contains(request.subscriber) {
             return Ok(Outcome::HubSubscriber);
@@ -312,10 +309,6 @@ impl HedwigAct {
         Ok(self.verify(request, target.end.local(), uncertainty, visit).await)
     }
 
-    pub(super) fn settings(&self) -> &Settings {
-        self.inventory.settings()
-    }
-
     fn describe(&self, request: &Move<'_>) -> String {
         let topic = self.inventory.settings().subject(request.topic);
         format!("consuming as {:?} of {topic} up to {}", request.subscriber, request.up_to)
@@ -332,7 +325,7 @@ impl HedwigAct {
     }
 
     /// Waits until the topic's ownership is stable. Returns the hub to contact, and whether it owns the topic.
-    async fn wait_for_stable_owner(&self, request: &Move<'_>) -> std::result::Result<(HubAddress, bool), EarlyExit> {
+    async fn wait_for_stable_owner(&self, request: &Move<'_>) -> Step<(HubAddress, bool)> {
         let mut found = self.inventory.ownership(request.topic).await?;
         if !self.inventory.committed_before(found.changed_zxid, self.options.settle) {
             sleep(self.options.settle).await;
@@ -342,8 +335,7 @@ impl HedwigAct {
             }
             found = again;
         }
-        let Ownership { owner, .. } = found;
-        match owner {
+        match found.owner {
             Evidence::Present(owner) if owner.alive => Ok((owner.info.address, true)),
             Evidence::Unknown(why) => Err(Outcome::Unreadable(why).into()),
             Evidence::Present(_) | Evidence::Absent => {
@@ -360,20 +352,14 @@ impl HedwigAct {
     }
 
     /// Reads the subscriber and the ledgers, and returns the end of the move. `hub_position` is the hub's position, if known.
-    async fn target(&self, request: &Move<'_>, hub_position: Option<u64>) -> std::result::Result<Target, EarlyExit> {
-        let (ledgers, subscriber) =
-            self.inventory.read_ledgers_and_subscriber(request.topic, request.subscriber).await?;
+    async fn target(&self, request: &Move<'_>, hub_position: Option<u64>) -> Step<Target> {
+        let ledgers = self.inventory.ledgers(request.topic).await?;
+        let subscriber = self.inventory.subscriber(request.topic, request.subscriber).await?;
         let interval = self.inventory.settings().consume_interval;
         Ok(choose_target(request, &ledgers, subscriber, hub_position, interval)?)
     }
 
-    async fn attach(
-        &self,
-        request: &Move<'_>,
-        hub: &HubAddress,
-        is_owner: bool,
-        permit: &Permit,
-    ) -> std::result::Result<Attached, EarlyExit> {
+    async fn attach(&self, request: &Move<'_>, hub: &HubAddress, is_owner: bool, permit: &Permit) -> Step<Attached> {
         // Follow redirects only for a topic without an owner. Otherwise a redirect means that the owner changed.
         let (redirects, checked) = (if is_owner { 0 } else { MAX_REDIRECTS }, Checked::prepare(permit));
         match self.hubs.attach_with_redirects(hub, request.topic, request.subscriber, redirects, checked).await {
@@ -393,7 +379,7 @@ impl HedwigAct {
         attached: Attached,
         visit: &mut Visit,
         permit: &Permit,
-    ) -> std::result::Result<(ConsumeResult, Target), EarlyExit> {
+    ) -> Step<(ConsumeResult, Target)> {
         let (attached, hub_position) = match attached.first(self.options.first_delivery).await {
             FirstDelivery::Delivered(attached, id) => (attached, Some(id - 1)),
             FirstDelivery::Lost(why) => return Err(Outcome::Lost(why).into()),

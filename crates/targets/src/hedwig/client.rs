@@ -177,7 +177,9 @@ enum ReadError {
 
 /// Why a connection to a hub could not be opened.
 #[derive(Debug, thiserror::Error)]
-enum ConnectError {
+pub(super) enum ConnectError {
+    #[error("no answer within {} s", .0.as_secs())]
+    Timeout(Duration),
     #[error("{0} has no TLS port")]
     NoTlsPort(HubAddress),
     #[error("{source} at {address}")]
@@ -384,11 +386,9 @@ impl HubClient {
     }
 
     /// Checks that a hub accepts connections, without sending a request.
-    pub(super) async fn check_reachable(&self, hub: &HubAddress) -> std::result::Result<(), String> {
-        match tokio::time::timeout(self.options.connect_timeout, self.connect(hub)).await {
-            Ok(connected) => connected.map(drop).map_err(|e| e.to_string()),
-            Err(_) => Err(format!("no answer within {} s", self.options.connect_timeout.as_secs())),
-        }
+    pub(super) async fn check_reachable(&self, hub: &HubAddress) -> std::result::Result<(), ConnectError> {
+        let limit = self.options.connect_timeout;
+        timeout(limit, self.connect(hub)).await.map_err(|_| ConnectError::Timeout(limit))?.map(drop)
     }
 
     async fn connect(&self, hub: &HubAddress) -> std::result::Result<Box<dyn Stream>, ConnectError> {

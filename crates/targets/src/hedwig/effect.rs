@@ -5,8 +5,7 @@ use trimtab_events::{Candidate, Consume, Decision, Log, Position, Verdict};
 
 use super::act::{HedwigAct, Move, Outcome, Visit};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
-use trimtab_target_api::{Class, Result, TargetError};
-use trimtab_target_api::{Finding, ZK_RIGHTS};
+use trimtab_target_api::{Class, Finding, Result, TargetError, ZK_RIGHTS};
 
 impl HedwigAct {
     async fn execute_decision(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {
@@ -14,10 +13,8 @@ impl HedwigAct {
         let invalid = |why: &str| TargetError::new(Class::Invalid, what(), why);
         let consume = decision.consume.as_ref().filter(|_| decision.verdict == Verdict::Consume);
         let consume = consume.ok_or_else(|| invalid("Hedwig supports only the consume action"))?;
-        let topic = self
-            .settings()
-            .topic_of(&consume.log)
-            .ok_or_else(|| invalid("the topic is not in the configured region"))?;
+        let topic = self.inventory.settings().topic_of(&consume.log);
+        let topic = topic.ok_or_else(|| invalid("the topic is not in the configured region"))?;
         let up_to = u64::try_from(consume.to.entry)
             .map_err(|_| invalid("the decision has no valid message ID to consume up to"))?;
         let request = Move {
@@ -41,9 +38,9 @@ impl HedwigAct {
 /// The hub's position at an earlier attachment, if that attachment predates the inactivity that the decision counts.
 fn earlier_hub_position(consume: &Consume, seen: &Candidate) -> Option<u64> {
     let Candidate::Subscriber(log) = seen else { return None };
-    let stood = log.subscribers.iter().find(|subscriber| subscriber.name == consume.subscription)?.stood?;
+    let observed = log.subscribers.iter().find(|subscriber| subscriber.name == consume.subscription)?.stood?;
     let stale = consume.stale.iter().find(|stale| stale.subscription == consume.subscription)?;
-    (stood.since_ms <= stale.history.since_ms).then_some(stood.at)
+    (observed.since_ms <= stale.history.since_ms).then_some(observed.at)
 }
 
 /// The live hub that owned the topic when it was read.
@@ -58,20 +55,24 @@ fn owner_of(seen: &Candidate) -> Option<&str> {
 }
 
 fn to_effect(decision: &Decision, outcome: &Outcome, visit: Visit) -> Result<Effect> {
-    let says = outcome.to_string();
+    let message = outcome.to_string();
     let skipped =
-        |rule, alive| Effect { skipped: Some(Skipped { rule, says: says.clone(), alive }), ..Effect::default() };
+        |rule, alive| Effect { skipped: Some(Skipped { rule, says: message.clone(), alive }), ..Effect::default() };
     let attachment_note = visit.hub.as_ref().map(|hub| {
         let held = visit.held.unwrap_or_default().as_millis();
-        let stood = visit.stood_at.map_or_else(String::new, |at| format!(" (subscriber at message {at})"));
-        format!("attached on hub {hub}{stood} for {held} ms")
+        let position = visit.stood_at.map_or_else(String::new, |at| format!(" (subscriber at message {at})"));
+        format!("attached on hub {hub}{position} for {held} ms")
     });
     let mut effect = match outcome {
         Outcome::Consumed => Effect { aim: visit.to, left_at: visit.to, ..Effect::default() },
         // The metadata may show the move later or never. Only the metadata counts.
-        Outcome::InMemoryOnly | Outcome::Uncertain(_) => {
-            Effect { pending: true, aim: visit.to, left_at: visit.to, notes: vec![says.clone()], ..Effect::default() }
-        }
+        Outcome::InMemoryOnly | Outcome::Uncertain(_) => Effect {
+            pending: true,
+            aim: visit.to,
+            left_at: visit.to,
+            notes: vec![message.clone()],
+            ..Effect::default()
+        },
         Outcome::Online(_) => skipped("online", true),
         Outcome::Ahead { stands } => Effect { stood_at: Some(*stands), ..skipped("active", true) },
         Outcome::MovedOn => skipped("changed", true),
@@ -86,7 +87,7 @@ fn to_effect(decision: &Decision, outcome: &Outcome, visit: Visit) -> Result<Eff
         // An operator must restart the hub, so this is an error instead of a skip.
         Outcome::Wedged(_) => {
             let what = format!("executing {} on {}", decision.verdict, decision.subject);
-            return Err(TargetError::new(Class::Refused, what, says));
+            return Err(TargetError::new(Class::Refused, what, message));
         }
     };
     let decided = decision.consume.as_ref().map(|consume| consume.to);
@@ -119,7 +120,7 @@ impl Act for HedwigAct {
                     Ok(()) => Finding::good(name, "reachable"),
                     Err(why) => Finding::bad(
                         name,
-                        why,
+                        why.to_string(),
                         "if the hub's announced address is unreachable from this machine, map it in \
                              hedwig.addresses",
                     ),

@@ -12,12 +12,12 @@ use trimtab_events::{Candidate, Evidence, Scope, split_subscriber};
 use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic, TopicSubscriber};
 use super::walk::{Visited, Walk};
-use super::znodes::{self, HubAddress, ZK_MANAGER};
+use super::znodes::{self, HubAddress};
+use crate::text::counted;
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::filter::FilterMatches;
-use trimtab_target_api::{Class, Result, TargetError};
-use trimtab_target_api::{Finding, ZK_RIGHTS};
+use trimtab_target_api::{Class, Finding, Result, TargetError, ZK_RIGHTS};
 
 /// The most concurrent subscriber reads per topic.
 const SUBSCRIBER_WINDOW: usize = 16;
@@ -71,28 +71,17 @@ impl HedwigInventory {
     pub async fn release(&self) -> Result<Release> {
         let root = self.settings.root();
         let path = format!("{root}/managers/METADATA/LAYOUT");
-        let refused = |class, why: String| Err(TargetError::new(class, format!("reading {path} in ZooKeeper"), why));
+        let error = |class, why: String| TargetError::new(class, format!("reading {path} in ZooKeeper"), why);
         let Some((value, _)) = self.zk.get(&path).await? else {
             if self.zk.stat(&format!("{root}/topics")).await?.is_some() {
                 return Ok(Release::Old);
             }
             let why = "no Hedwig region found; check the address, zk_prefix and region";
-            return refused(Class::Invalid, why.to_owned());
+            return Err(error(Class::Invalid, why.to_owned()));
         };
-        match znodes::layout(&value) {
-            Ok(layout) if layout.manager == ZK_MANAGER && layout.version == 1 => Ok(Release::Present),
-            Ok(layout) => {
-                let (manager, version) = (layout.manager, layout.version);
-                refused(
-                    Class::Refused,
-                    format!(
-                        "unsupported metadata manager {manager} version {version}; only {ZK_MANAGER} version 1 \
-                             is supported"
-                    ),
-                )
-            }
-            Err(e) => refused(Class::Invalid, e.to_string()),
-        }
+        let layout = znodes::layout(&value).map_err(|e| error(Class::Invalid, e.to_string()))?;
+        layout.check_supported().map_err(|e| error(Class::Refused, e.to_string()))?;
+        Ok(Release::Present)
     }
 
     /// The hubs that are registered now.
@@ -130,7 +119,7 @@ impl HedwigInventory {
         Ok(Evidence::Present(topic::owner(info, stat, zxid)))
     }
 
-    async fn ledgers(&self, topic: &str) -> Result<Evidence<topic::Ledgers>> {
+    pub(super) async fn ledgers(&self, topic: &str) -> Result<Evidence<topic::Ledgers>> {
         let got = self.zk.get(&format!("{}/ledgers", self.path(topic))).await?;
         Ok(got.map_or(Evidence::Absent, |(value, stat)| topic::ledgers(&value, stat)))
     }
@@ -189,15 +178,6 @@ impl HedwigInventory {
             }
         }
         Ok(Ownership { owner, changed_zxid })
-    }
-
-    /// Reads a topic's ledgers, then one subscriber after a sync with the ZooKeeper leader.
-    pub(super) async fn read_ledgers_and_subscriber(
-        &self,
-        topic: &str,
-        id: &str,
-    ) -> Result<(Evidence<topic::Ledgers>, Option<TopicSubscriber>)> {
-        Ok((self.ledgers(topic).await?, self.subscriber(topic, id).await?))
     }
 
     /// Whether this process saw `zxid` committed at least `age` ago. Only local durations are used, never a remote
@@ -333,9 +313,7 @@ impl Inventory for HedwigInventory {
             };
             Ok::<_, TargetError>(self.walk(names, filter))
         };
-        stream::once(opened)
-            .flat_map(|opened| opened.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
-            .boxed()
+        stream::once(opened).try_flatten().boxed()
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
@@ -371,8 +349,7 @@ impl Inventory for HedwigInventory {
             };
             vec![match self.zk.children(&format!("{root}/topics")).await {
                 Ok(topics) => {
-                    let count = topics.unwrap_or_default().len();
-                    Finding::good(name, format!("{release}, {count} {}", if count == 1 { "topic" } else { "topics" }))
+                    Finding::good(name, format!("{release}, {}", counted(topics.unwrap_or_default().len(), "topic")))
                 }
                 Err(e) => Finding::failed(name, &e, ZK_RIGHTS),
             }]

@@ -4,9 +4,9 @@
 //! nodes. It is read in one pass with constant memory. Other files are first sorted on disk.
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -15,22 +15,20 @@ use trimtab_events::{Candidate, Evidence, Scope, split_subscriber};
 
 use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic};
-use super::znodes::{self, ZK_MANAGER};
-use crate::snapshot::{Batches, Header, Lines, Node, header, invalid, items, parse_line};
+use super::znodes::{self};
+use crate::snapshot::{
+    Emit, Header, Lines, Node, NodeError, NodeResult, SnapshotFile, TakeNode, invalid, items, parse_line,
+};
 use crate::{Inventory, Item, ReadsOf};
-use trimtab_target_api::filter::FilterMatches;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError, Undecodable};
 
 /// Items per batch from the reading thread to the consumer.
 const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
 pub struct HedwigSnapshot {
-    matches: FilterMatches,
-    path: PathBuf,
+    file: SnapshotFile,
     settings: Arc<Settings>,
-    header: Header,
-    lines: Arc<AtomicU64>,
 }
 
 /// The role of a node in a region's metadata.
@@ -121,8 +119,6 @@ struct PartialTopic {
     expected: Option<u64>,
 }
 
-type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
-
 impl<'f> Assembler<'f> {
     fn new(settings: &'f Settings, filter: &'f TopicFilter) -> Assembler<'f> {
         let root = settings.root();
@@ -146,21 +142,12 @@ impl<'f> Assembler<'f> {
     }
 
     /// Processes one node. Returns false if the consumer has stopped.
-    fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> std::result::Result<bool, String> {
-        let root = std::mem::take(&mut self.root);
-        let place = place(node.path, &root);
-        self.root = root;
-        match place {
+    fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> NodeResult<bool> {
+        match place(node.path, &self.root) {
             NodeRole::Elsewhere => {}
             NodeRole::Layout => {
-                let layout = znodes::layout(node.value).map_err(|e| format!("{}: {e}", node.path))?;
-                if layout.manager != ZK_MANAGER || layout.version != 1 {
-                    let (manager, version) = (layout.manager, layout.version);
-                    return Err(format!(
-                        "unsupported metadata manager {manager} version {version}; only {ZK_MANAGER} version 1 \
-                             is supported"
-                    ));
-                }
+                let layout = znodes::layout(node.value).map_err(|e| Undecodable(format!("{}: {e}", node.path)))?;
+                layout.check_supported()?;
             }
             NodeRole::Hosts => drop(self.hosts.get_or_insert_default()),
             NodeRole::Host(host) => {
@@ -250,66 +237,39 @@ impl HedwigSnapshot {
     /// # Errors
     /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<HedwigSnapshot> {
-        let header = header(path)?;
-        Ok(HedwigSnapshot {
-            path: path.to_owned(),
-            settings: Arc::new(settings),
-            header,
-            lines: Arc::default(),
-            matches: FilterMatches::default(),
-        })
+        Ok(HedwigSnapshot { file: SnapshotFile::open(path)?, settings: Arc::new(settings) })
     }
 
     /// The header from the file's first line.
     pub fn header(&self) -> &Header {
-        &self.header
+        &self.file.header
     }
 
-    fn read(&self, filter: &TopicFilter, sink: Batches<'_>) -> Result<()> {
+    fn read(&self, filter: &TopicFilter, emit: Emit<'_>) -> Result<()> {
         let mut assembler = Assembler::new(&self.settings, filter);
-        let mut batch = Vec::with_capacity(BATCH);
-        let mut wanted = true;
-        let mut emit = |item: Item| {
-            batch.push(item);
-            if batch.len() == BATCH {
-                wanted = wanted && sink(std::mem::replace(&mut batch, Vec::with_capacity(BATCH)));
-            }
-            wanted
-        };
-        if self.header.scan_order {
-            let mut lines = Lines::open(&self.path)?;
+        if self.file.header.scan_order {
             let mut last = None;
-            while let Some(node) = lines.next_node()? {
-                let order = order(place(node.path, &assembler.root))
-                    .map(|(group, topic, rank, name)| (group, topic.to_owned(), rank, name.to_owned()));
-                let in_order = order.is_none() || order >= last;
-                if order.is_some() {
-                    last = order;
+            self.file.read_in_order(&mut |node| {
+                if let Some((group, topic, rank, name)) = order(place(node.path, &assembler.root)) {
+                    let key = Some((group, topic.to_owned(), rank, name.to_owned()));
+                    if key < last {
+                        return Err(NodeError::OutOfOrder(node.path.to_owned()));
+                    }
+                    last = key;
                 }
-                let taken = match in_order {
-                    true => assembler.node(node, &mut emit),
-                    false => Err(format!("node {} is out of scan order", node.path)),
-                };
-                if !taken.map_err(|why| lines.error(why))? {
-                    return Ok(());
-                }
-                self.lines.fetch_add(1, Ordering::Relaxed);
-            }
-            lines.finish()?;
+                assembler.node(node, emit)
+            })?;
         } else {
-            self.read_sorted(&mut |node| assembler.node(node, &mut emit))?;
+            self.read_sorted(&mut |node| assembler.node(node, emit))?;
         }
-        assembler.finish(&mut emit);
-        if !batch.is_empty() {
-            sink(batch);
-        }
+        assembler.finish(emit);
         Ok(())
     }
 
     /// Passes the nodes of an unsorted file to `take` in scan order. A temporary database's cache bounds memory use.
-    fn read_sorted(&self, take: &mut dyn FnMut(Node<'_>) -> std::result::Result<bool, String>) -> Result<()> {
+    fn read_sorted(&self, take: TakeNode<'_>) -> Result<()> {
         let failed = |e: rusqlite::Error| {
-            let what = format!("sorting snapshot {}", self.path.display());
+            let what = format!("sorting snapshot {}", self.file.path.display());
             TargetError::new(Class::Transient, what, format!("{e}; check the free space in the temporary directory"))
         };
         let root = self.settings.root();
@@ -322,9 +282,9 @@ impl HedwigSnapshot {
         let load = db.transaction().map_err(failed)?;
         {
             let mut insert = load.prepare("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?, ?)").map_err(failed)?;
-            let mut lines = Lines::open(&self.path)?;
+            let mut lines = Lines::open(&self.file.path)?;
             while lines.next_line()? {
-                self.lines.fetch_add(1, Ordering::Relaxed);
+                self.file.lines.fetch_add(1, Ordering::Relaxed);
                 let line = parse_line(lines.bytes()).map_err(|why| lines.error(why))?;
                 if let Some((part, topic, rank, name)) = order(place(&line.path, &root)) {
                     insert.execute(params![part, topic, rank, name, lines.bytes()]).map_err(failed)?;
@@ -337,9 +297,9 @@ impl HedwigSnapshot {
         let mut value = Vec::new();
         while let Some(row) = rows.next().map_err(failed)? {
             let bytes = row.get_ref(0).and_then(|value| Ok(value.as_blob()?)).map_err(failed)?;
-            let line = parse_line(bytes).map_err(|why| invalid(&self.path, why))?;
-            let stat = line.decoded(&mut value).map_err(|why| invalid(&self.path, why))?;
-            if !take(Node { path: &line.path, value: &value, stat }).map_err(|why| invalid(&self.path, why))? {
+            let line = parse_line(bytes).map_err(|why| invalid(&self.file.path, why))?;
+            let stat = line.decoded(&mut value).map_err(|why| invalid(&self.file.path, why))?;
+            if !take(Node { path: &line.path, value: &value, stat }).map_err(|why| invalid(&self.file.path, why))? {
                 return Ok(());
             }
         }
@@ -349,11 +309,11 @@ impl HedwigSnapshot {
 
 impl Inventory for HedwigSnapshot {
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
-        self.matches.of(scope)
+        self.file.matches.of(scope)
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
+        futures::future::ready(Ok(self.file.identity())).boxed()
     }
 
     fn shards<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
@@ -362,17 +322,11 @@ impl Inventory for HedwigSnapshot {
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let filter = match TopicFilter::new(scope, &self.settings) {
-            Ok(filter) => filter.recording(&self.matches),
+            Ok(filter) => filter.recording(&self.file.matches),
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
-        let this = HedwigSnapshot {
-            matches: self.matches.clone(),
-            path: self.path.clone(),
-            settings: self.settings.clone(),
-            header: self.header.clone(),
-            lines: self.lines.clone(),
-        };
-        items(move |sink| this.read(&filter, sink))
+        let this = HedwigSnapshot { file: self.file.clone(), settings: self.settings.clone() };
+        items(BATCH, move |emit| this.read(&filter, emit))
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
@@ -393,7 +347,7 @@ impl Inventory for HedwigSnapshot {
     }
 
     fn operations(&self) -> u64 {
-        self.lines.load(Ordering::Relaxed)
+        self.file.lines.load(Ordering::Relaxed)
     }
 }
 

@@ -171,29 +171,16 @@ pub(super) fn candidate(topic: &Topic, settings: &Settings) -> Option<Candidate>
         ledger: range.ledger,
         end: range.end.as_ref().map(|end| signed(end.local())),
     };
-    let (seen, ranges) = match &topic.ledgers {
-        Evidence::Present(ledgers) => {
-            (Evidence::Present(ledgers.seen), Evidence::Present(ledgers.ranges.iter().map(range).collect()))
-        }
-        Evidence::Absent => (Evidence::Absent, Evidence::Absent),
-        Evidence::Unknown(why) => (Evidence::Unknown(why.clone()), Evidence::Unknown(why.clone())),
-    };
-    let hub = match &topic.owner {
-        Evidence::Present(owner) => Evidence::Present(HedwigHub {
-            address: owner.info.address.to_string(),
-            alive: owner.alive,
-            since_ms: owner.since_ms,
-        }),
-        Evidence::Absent => Evidence::Absent,
-        Evidence::Unknown(why) => Evidence::Unknown(why.clone()),
-    };
-    let pointer = |subscriber: &TopicSubscriber| match &subscriber.subscription {
-        Evidence::Present(subscription) => HedwigPointer {
-            consumed: Evidence::Present(signed(subscription.pointer)),
-            bound: subscription.bound.into(),
-        },
-        Evidence::Absent => HedwigPointer { consumed: Evidence::Absent, bound: 0 },
-        Evidence::Unknown(why) => HedwigPointer { consumed: Evidence::Unknown(why.clone()), bound: 0 },
+    let seen = map(&topic.ledgers, |ledgers| ledgers.seen);
+    let ranges = map(&topic.ledgers, |ledgers| ledgers.ranges.iter().map(range).collect());
+    let hub = map(&topic.owner, |owner| HedwigHub {
+        address: owner.info.address.to_string(),
+        alive: owner.alive,
+        since_ms: owner.since_ms,
+    });
+    let pointer = |subscriber: &TopicSubscriber| HedwigPointer {
+        consumed: map(&subscriber.subscription, |subscription| signed(subscription.pointer)),
+        bound: subscriber.subscription.present().map_or(0, |subscription| subscription.bound.into()),
     };
     let log = Log::Hedwig(HedwigTopic {
         seen,
@@ -225,6 +212,14 @@ pub(super) fn candidate(topic: &Topic, settings: &Settings) -> Option<Candidate>
         log,
         subscribers: subscribers.collect(),
     })))
+}
+
+fn map<T, U>(evidence: &Evidence<T>, convert: impl FnOnce(&T) -> U) -> Evidence<U> {
+    match evidence {
+        Evidence::Present(value) => Evidence::Present(convert(value)),
+        Evidence::Absent => Evidence::Absent,
+        Evidence::Unknown(why) => Evidence::Unknown(why.clone()),
+    }
 }
 
 #[cfg(test)]

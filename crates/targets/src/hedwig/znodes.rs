@@ -11,10 +11,7 @@ use prost::Message;
 
 use super::proto;
 use crate::Undecodable;
-
-fn undecodable(why: impl fmt::Display) -> Undecodable {
-    Undecodable::new(why)
-}
+use crate::decode::undecodable;
 
 /// The largest message ID. Hubs use signed 64-bit integers.
 pub const MAX_ID: u64 = i64::MAX as u64;
@@ -252,6 +249,17 @@ pub struct Layout {
     pub manager: String,
     /// The manager's version.
     pub version: i64,
+}
+
+impl Layout {
+    pub(super) fn check_supported(&self) -> Result<(), Undecodable> {
+        match (self.manager.as_str(), self.version) {
+            (ZK_MANAGER, 1) => Ok(()),
+            (manager, version) => Err(undecodable(format!(
+                "unsupported metadata manager {manager} version {version}; only {ZK_MANAGER} version 1 is supported"
+            ))),
+        }
+    }
 }
 
 /// The supported metadata manager, at version 1. It keeps everything in ZooKeeper.

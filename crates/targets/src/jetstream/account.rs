@@ -13,11 +13,10 @@ use trimtab_events::{Aged, Evidence, JetStreamConsumer, JetStreamStream, Subscri
 use super::api::{
     Api, Connector, DEFAULT_TIMEOUT, NatsConnection, RequestTimeout, check_name, describe_request, parse_response,
 };
-use super::copies::{CopyIndex, Freshness};
+use super::copies::{CopyIndex, CopySearch, Freshness};
 use super::readers::{self, Consumer};
 use super::responses::{self, Ages, ConsumerInfo, ListPage, MessageResponse, NamesPage, StreamDetails, StreamInfo};
-use trimtab_target_api::RateLimiter;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, RateLimiter, Result, TargetError};
 
 /// How long a failed read is retried. A leader election takes a few seconds.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
@@ -35,8 +34,8 @@ pub struct Account {
     prefix: Arc<str>,
     connection: NatsConnection,
     connector: Connector,
-    copy_index: Arc<CopyIndex>,
-    pub(super) timeout: RequestTimeout,
+    pub(super) copy_index: Arc<CopyIndex>,
+    timeout: RequestTimeout,
 }
 
 /// A reader of a stream: its generic subscriber record and its JetStream state.
@@ -66,29 +65,21 @@ impl Account {
     ) -> Result<Account> {
         let prefix = domain.map_or("$JS.API".to_owned(), |domain| format!("$JS.{domain}.API")).into();
         let (display_name, copy_index) = (None, Arc::default());
-        let account = Account {
-            name: name.clone().unwrap_or_default(),
-            display_name,
-            prefix,
-            connection,
-            connector,
-            copy_index,
-            timeout,
-        };
-        let Some(_) = name else {
-            let what = "requesting the account name from NATS";
-            let info = account.api().send("$SYS.REQ.USER.INFO", &Value::Null).await.map_err(|e| {
-                let why = format!("{}; set the account's name in jetstream.accounts", e.why);
-                TargetError::new(e.class, what, why)
-            })?;
-            let info: Value = serde_json::from_slice(&info).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
-            let name = info["data"]["account"].as_str().filter(|name| !name.is_empty());
-            let name =
-                name.ok_or_else(|| TargetError::new(Class::Invalid, what, "the response has no account name"))?;
-            let display_name = info["data"]["account_name"].as_str().filter(|other| *other != name).map(str::to_owned);
-            return Ok(Account { name: name.to_owned(), display_name, ..account });
-        };
-        Ok(account)
+        let (is_named, name) = (name.is_some(), name.unwrap_or_default());
+        let account = Account { name, display_name, prefix, connection, connector, copy_index, timeout };
+        if is_named {
+            return Ok(account);
+        }
+        let what = "requesting the account name from NATS";
+        let info = account.api().send("$SYS.REQ.USER.INFO", &Value::Null).await.map_err(|e| {
+            let why = format!("{}; set the account's name in jetstream.accounts", e.why);
+            TargetError::new(e.class, what, why)
+        })?;
+        let info: Value = serde_json::from_slice(&info).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
+        let name = info["data"]["account"].as_str().filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| TargetError::new(Class::Invalid, what, "the response has no account name"))?;
+        let display_name = info["data"]["account_name"].as_str().filter(|other| *other != name).map(str::to_owned);
+        Ok(Account { name: name.to_owned(), display_name, ..account })
     }
 
     /// The account name.
@@ -98,10 +89,6 @@ impl Account {
 
     pub(super) fn alias(&self) -> Option<Alias> {
         Some(Alias { canonical: self.name.clone(), name: self.display_name.clone()? })
-    }
-
-    pub(super) fn copy_index(&self) -> &CopyIndex {
-        &self.copy_index
     }
 
     /// Whether the shared connection is up.
@@ -120,20 +107,17 @@ impl Account {
         Api { connection: &self.connection, prefix: &self.prefix, timeout: self.timeout }
     }
 
-    /// Opens a connection for one action. Returns it with the API prefix.
-    pub(super) async fn connect(&self) -> Result<(NatsConnection, Arc<str>)> {
-        let connection = (self.connector)()
-            .await
-            .map_err(|e| TargetError::new(Class::Transient, "connecting to NATS for an action", e))?;
-        Ok((connection, self.prefix.clone()))
+    /// Opens a connection for one action.
+    pub(super) async fn connect(&self) -> Result<NatsConnection> {
+        (self.connector)().await.map_err(|e| TargetError::new(Class::Transient, "connecting to NATS for an action", e))
     }
 
     /// Sends a read request, and retries transient errors.
-    pub(super) async fn read(&self, pace: &RateLimiter, tail: &str, body: &Value) -> Result<Bytes> {
+    pub(super) async fn read(&self, limiter: &RateLimiter, tail: &str, body: &Value) -> Result<Bytes> {
         let started = Instant::now();
         let mut wait = Duration::from_millis(50);
         loop {
-            pace.acquire().await;
+            limiter.acquire().await;
             match self.api().request(tail, body).await {
                 Err(e) if e.class == Class::Transient && started.elapsed() < RETRY_TIMEOUT => {
                     tokio::time::sleep(wait).await;
@@ -145,11 +129,11 @@ impl Account {
     }
 
     /// The names of all streams, sorted.
-    pub(super) async fn streams(&self, pace: &RateLimiter) -> Result<Vec<String>> {
+    pub(super) async fn streams(&self, limiter: &RateLimiter) -> Result<Vec<String>> {
         let mut names = std::collections::BTreeSet::new();
         let mut offset = 0;
         loop {
-            let response = self.read(pace, "STREAM.NAMES", &json!({ "offset": offset })).await?;
+            let response = self.read(limiter, "STREAM.NAMES", &json!({ "offset": offset })).await?;
             let page: NamesPage = parse_response("STREAM.NAMES", &response)?;
             let streams = page.streams.unwrap_or_default();
             let count = streams.len();
@@ -167,16 +151,16 @@ impl Account {
     /// With `age_s`, also finds the first message that is younger than that age.
     pub(super) async fn stream(
         &self,
-        pace: &RateLimiter,
+        limiter: &RateLimiter,
         stream: &str,
         age_s: Option<i64>,
         freshness: Freshness,
     ) -> Result<Option<(JetStreamStream, Vec<Reader>)>> {
-        let Some(mut details) = self.stream_info(pace, stream).await? else { return Ok(None) };
+        let Some(mut details) = self.stream_info(limiter, stream).await? else { return Ok(None) };
         if let (Some(age_s), Some(ages)) = (age_s, &details.ages) {
-            details.stream.aged = self.aged(pace, stream, &details, age_s, ages).await?;
+            details.stream.aged = self.aged(limiter, stream, &details, age_s, ages).await?;
         }
-        match self.readers(pace, stream, &details, age_s.is_some(), freshness).await {
+        match self.readers(limiter, stream, &details, age_s.is_some(), freshness).await {
             Ok(readers) => Ok(Some((details.stream, readers))),
             Err(e) if e.class == Class::Gone => Ok(None),
             Err(e) => Err(e),
@@ -187,25 +171,25 @@ impl Account {
     /// another action could overtake them.
     pub(super) async fn readers(
         &self,
-        pace: &RateLimiter,
+        limiter: &RateLimiter,
         name: &str,
         details: &StreamDetails,
         purge: bool,
         freshness: Freshness,
     ) -> Result<Vec<Reader>> {
-        let (stream, consumers) = (&details.stream, self.consumers(pace, name).await?);
+        let (stream, consumers) = (&details.stream, self.consumers(limiter, name).await?);
         let at_risk = readers::is_reclaimable(stream) && stream.messages > 0;
         let copies = match at_risk && (purge || readers::may_overtake_copies(stream, &consumers)) {
-            true => self.copies(pace, name, stream, freshness).await?,
+            true => CopySearch { account: self, limiter, name, origin: stream }.copies(freshness).await?,
             false => Vec::new(),
         };
         Ok(readers::list(details, consumers, copies))
     }
 
     /// Reads a stream without its readers.
-    pub(super) async fn stream_info(&self, pace: &RateLimiter, stream: &str) -> Result<Option<StreamDetails>> {
+    pub(super) async fn stream_info(&self, limiter: &RateLimiter, stream: &str) -> Result<Option<StreamDetails>> {
         let tail = format!("STREAM.INFO.{}", check_name(stream)?);
-        match self.read(pace, &tail, &Value::Null).await {
+        match self.read(limiter, &tail, &Value::Null).await {
             Ok(response) => self.parse_stream_info(&tail, &response).map(Some),
             Err(e) if e.class == Class::Gone => Ok(None),
             Err(e) => Err(e),
@@ -220,7 +204,7 @@ impl Account {
     /// Finds the first message younger than `age_s` by the server's clock. Returns `None` if that cannot be determined.
     async fn aged(
         &self,
-        pace: &RateLimiter,
+        limiter: &RateLimiter,
         stream: &str,
         details: &StreamDetails,
         age_s: i64,
@@ -243,7 +227,7 @@ impl Account {
         }
         let tail = format!("STREAM.MSG.GET.{}", check_name(stream)?);
         let Some(since) = responses::timestamp(since_ns) else { return Ok(None) };
-        match self.read(pace, &tail, &json!({ "start_time": since })).await {
+        match self.read(limiter, &tail, &json!({ "start_time": since })).await {
             Ok(response) => Ok(at(parse_response::<MessageResponse>(&tail, &response)?.message.seq)),
             // The message was removed during the lookup.
             Err(e) if e.class == Class::Gone => Ok(None),
@@ -256,10 +240,10 @@ impl Account {
     /// Pages are addressed by offset, which shifts when consumers are created or deleted. Each page must therefore
     /// overlap the previous one, or the listing resumes at an earlier offset. Results are merged by name, so no
     /// consumer is missed or counted twice.
-    async fn consumers(&self, pace: &RateLimiter, stream: &str) -> Result<Vec<Consumer>> {
+    async fn consumers(&self, limiter: &RateLimiter, stream: &str) -> Result<Vec<Consumer>> {
         let tail = format!("CONSUMER.LIST.{}", check_name(stream)?);
         let read = async |offset: usize| {
-            let response = self.read(pace, &tail, &json!({ "offset": offset })).await?;
+            let response = self.read(limiter, &tail, &json!({ "offset": offset })).await?;
             let page: ListPage<'_> = parse_response(&tail, &response)?;
             Ok::<_, TargetError>((offset, page.total, page.limit.max(2), parse_consumer_page(&tail, page)?))
         };
@@ -277,11 +261,8 @@ impl Account {
                 {
                     restarts += 1;
                     if restarts > MAX_LIST_RESTARTS {
-                        return Err(TargetError::new(
-                            Class::Transient,
-                            describe_request(&tail),
-                            "the list of consumers kept changing; the next scan tries again",
-                        ));
+                        let why = "the list of consumers kept changing; the next scan tries again";
+                        return Err(TargetError::new(Class::Transient, describe_request(&tail), why));
                     }
                     next = offset.saturating_sub(limit / 4 + 1);
                     break;
@@ -321,13 +302,11 @@ fn parse_stream_info(tail: &str, response: &[u8], max_payload: u64) -> Result<St
 fn parse_consumer_page(tail: &str, page: ListPage<'_>) -> Result<Vec<Consumer>> {
     let mut listed: Vec<Consumer> = Vec::new();
     for one in page.consumers.unwrap_or_default() {
-        let read = serde_json::from_str::<ConsumerInfo>(one.get()).map_err(|e| e.to_string());
-        let (name, read) = match read {
+        listed.push(match serde_json::from_str::<ConsumerInfo>(one.get()) {
             Ok(info) if info.name.is_empty() => continue,
-            Ok(info) => (info.name.clone(), info.read()),
-            Err(why) => (consumer_name(tail, one.get())?, Err(why)),
-        };
-        listed.push(read.unwrap_or_else(|why| Consumer::unknown(&name, why)));
+            Ok(info) => info.read().unwrap_or_else(|e| Consumer::unknown(&info.name, e.to_string())),
+            Err(e) => Consumer::unknown(&consumer_name(tail, one.get())?, e.to_string()),
+        });
     }
     let missing = page.missing.unwrap_or_default();
     listed.extend(missing.iter().map(|name| Consumer::unknown(name, "none of the consumer's servers responded")));

@@ -161,7 +161,7 @@ impl JetStreamAct {
         let admin = self.connect(&name, permit).await?;
         let mut consumers = Vec::new();
         for (name, progress) in consumers_to_pause(decision.verdict, consume, seen, to) {
-            admin.pace.acquire().await;
+            admin.limiter.acquire().await;
             let traffic = admin.watch_clients(name).await?;
             match check_unchanged(admin.info(name).await?, name, progress) {
                 Ok(info) => {
@@ -199,7 +199,7 @@ impl JetStreamAct {
     }
 
     pub(super) async fn connect<'a>(&'a self, name: &'a StreamName, permit: &'a Permit) -> Result<ConsumerAdmin<'a>> {
-        ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), name, permit).await
+        ConsumerAdmin::open(self.inventory.account(&name.account)?, &self.inventory.limiter, name, permit).await
     }
 
     async fn pause_all(&self, admin: &ConsumerAdmin<'_>, consumers: &mut [PausedConsumer]) -> Result<()> {
@@ -207,15 +207,12 @@ impl JetStreamAct {
         for consumer in consumers {
             // The server evaluates the pause, so its clock is used.
             let no_clock = || {
-                TargetError::new(
-                    Class::Invalid,
-                    format!("pausing {}", consumer.name),
-                    "the server did not report its time",
-                )
+                let why = "the server did not report its time";
+                TargetError::new(Class::Invalid, format!("pausing {}", consumer.name), why)
             };
             let until_ns = consumer.info.read_ns().ok_or_else(no_clock)?.saturating_add(hold_ns);
             consumer.until_ns = until_ns;
-            admin.pace.acquire().await;
+            admin.limiter.acquire().await;
             admin.pause(&consumer.name, until_ns).await?;
         }
         self.notify_phase(ActionPhase::Held).await;
@@ -236,7 +233,7 @@ impl JetStreamAct {
         while action.since.elapsed() < self.times.probe && !consumers.is_empty() {
             tokio::time::sleep(self.times.look_every).await;
             for consumer in consumers.iter_mut() {
-                admin.pace.acquire().await;
+                admin.limiter.acquire().await;
                 if let Err(why) = consumer.check_still_idle(admin.info(&consumer.name).await?, false) {
                     effect.skipped = Some(why);
                     return Ok(());
@@ -245,7 +242,7 @@ impl JetStreamAct {
         }
         let mut guard = Some(self.stream_lock(action.log).lock().await);
         // Take the rate limit permits now, so that nothing waits between the final check and the request.
-        admin.pace.acquire_many(consumers.len() + 2).await;
+        admin.limiter.acquire_many(consumers.len() + 2).await;
         let (before, filter) = match self.final_check(admin, consumers, action).await? {
             Ok(checked) => checked,
             Err(why) => {
@@ -328,7 +325,7 @@ impl JetStreamAct {
             let released: Vec<&str> = consumers.iter().map(|consumer| consumer.name.as_str()).collect();
             match purge::check_readers(admin, &released, action.to).await? {
                 Ok(safe) => filter = safe,
-                Err(why) => return Ok(Err(skipped("changed", why, false))),
+                Err(why) => return Ok(Err(why)),
             }
         }
         let stream = admin.stream_info().await?;
@@ -367,7 +364,7 @@ impl JetStreamAct {
     /// Lifts the pauses that this action set, given by consumer and end time. A pause that cannot be lifted expires.
     async fn resume_all(&self, admin: &ConsumerAdmin<'_>, pauses: &[(String, i64)], effect: &mut Effect) {
         for (name, until_ns) in pauses.iter().filter(|(_, until_ns)| *until_ns > 0) {
-            admin.pace.acquire().await;
+            admin.limiter.acquire().await;
             if let Err(e) = admin.resume(name, *until_ns).await {
                 let hold = self.times.hold.as_secs();
                 effect.notes.push(format!("cannot resume consumer {name}, so it stays paused for up to {hold} s: {e}"));

@@ -1,8 +1,6 @@
 //! The JetStream requests of one action. They are never retried and use a dedicated connection that is abandoned when
 //! it is lost, so no request can reach the server at a later time.
 
-use std::sync::Arc;
-
 use async_nats::Subscriber;
 use bytes::Bytes;
 use futures::future::FutureExt;
@@ -19,17 +17,15 @@ use super::copies::Freshness;
 use super::names::StreamName;
 use super::responses::{self, ConsumerInfo, StreamDetails};
 use crate::outgoing::{Checked, Condition};
-use trimtab_target_api::RateLimiter;
 use trimtab_target_api::internal::ServerTime;
-use trimtab_target_api::{Class, Permit, Result, TargetError};
+use trimtab_target_api::{Class, Permit, RateLimiter, Result, TargetError};
 
 /// Administers one stream and its consumers over a dedicated connection.
 pub(super) struct ConsumerAdmin<'a> {
     pub(super) account: &'a Account,
-    pub(super) pace: &'a RateLimiter,
+    pub(super) limiter: &'a RateLimiter,
     stream: &'a str,
     connection: NatsConnection,
-    prefix: Arc<str>,
     pub(super) permit: &'a Permit,
     /// From the latest state of the stream or a consumer.
     server_time: Mutex<Option<ServerTime>>,
@@ -65,24 +61,17 @@ struct PauseResponse {
 impl<'a> ConsumerAdmin<'a> {
     pub(super) async fn open(
         account: &'a Account,
-        pace: &'a RateLimiter,
+        limiter: &'a RateLimiter,
         name: &'a StreamName,
         permit: &'a Permit,
     ) -> Result<ConsumerAdmin<'a>> {
-        let (connection, prefix) = account.connect().await?;
-        Ok(ConsumerAdmin {
-            account,
-            pace,
-            stream: check_name(&name.stream)?,
-            connection,
-            prefix,
-            permit,
-            server_time: Mutex::default(),
-        })
+        let connection = account.connect().await?;
+        let stream = check_name(&name.stream)?;
+        Ok(ConsumerAdmin { account, limiter, stream, connection, permit, server_time: Mutex::default() })
     }
 
     fn api(&self) -> Api<'_> {
-        Api { connection: &self.connection, prefix: &self.prefix, timeout: self.account.timeout }
+        Api { connection: &self.connection, ..self.account.api() }
     }
 
     /// `reported_ms` is 0 if the server did not report its time.
@@ -158,28 +147,22 @@ impl<'a> ConsumerAdmin<'a> {
 
     /// Reads the stream and all readers whose messages a purge must keep.
     pub(super) async fn readers(&self) -> Result<(JetStreamStream, Vec<Reader>)> {
-        self.pace.acquire().await;
+        self.limiter.acquire().await;
         let details = self.read_stream().await?;
-        let readers = self.account.readers(self.pace, self.stream, &details, true, Freshness::Now).await?;
+        let readers = self.account.readers(self.limiter, self.stream, &details, true, Freshness::Now).await?;
         Ok((details.stream, readers))
     }
 
     /// Pauses a consumer until a time on the server's clock, in nanoseconds since the Unix epoch.
     pub(super) async fn pause(&self, consumer: &str, until_ns: i64) -> Result<()> {
         let tail = self.tail("CONSUMER.PAUSE", consumer)?;
-        let out_of_range =
-            || TargetError::new(Class::Bug, format!("pausing {consumer}"), "the end of the pause is out of range");
-        let until = responses::timestamp(until_ns).ok_or_else(out_of_range)?;
+        let error = |class, why| TargetError::new(class, format!("pausing {consumer}"), why);
+        let until =
+            responses::timestamp(until_ns).ok_or_else(|| error(Class::Bug, "the end of the pause is out of range"))?;
         let response = self.send(Checked::prepare(self.permit), &tail, &json!({ "pause_until": until }), None).await?;
         let response: PauseResponse = parse_response(&tail, &response)?;
-        let late = || {
-            TargetError::new(
-                Class::Transient,
-                format!("pausing {consumer}"),
-                "the server did not pause the consumer, because the end of the pause has already passed",
-            )
-        };
-        if response.paused { Ok(()) } else { Err(late()) }
+        let late = "the server did not pause the consumer, because the end of the pause has already passed";
+        if response.paused { Ok(()) } else { Err(error(Class::Transient, late)) }
     }
 
     /// Lifts the pause that ends at `until_ns`. Any other pause is an operator's and is kept.

@@ -15,8 +15,7 @@ use trimtab_events::{ImpliedReader, JetStreamStream};
 use super::account::Account;
 use super::api::{check_name, describe_request, parse_response};
 use super::responses::{MessageResponse, ServerVersion};
-use trimtab_target_api::RateLimiter;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, RateLimiter, Result, TargetError};
 
 /// How long a scan reuses the list of an account's streams. An action always reads it again.
 const SCAN_CACHE: Duration = Duration::from_secs(30);
@@ -191,21 +190,23 @@ impl CopyIndex {
     }
 }
 
-impl Account {
-    /// The copies of a stream. `origin` must have been read before this call, so that a copy without lag has all of it.
-    pub(super) async fn copies(
-        &self,
-        pace: &RateLimiter,
-        name: &str,
-        origin: &JetStreamStream,
-        freshness: Freshness,
-    ) -> Result<Vec<StreamCopy>> {
-        let topology = self.topology(pace, freshness).await?;
-        let unread = topology.unread.iter().filter(|other| *other != name);
+/// The search for the copies of the stream `name`.
+pub(super) struct CopySearch<'a> {
+    pub(super) account: &'a Account,
+    pub(super) limiter: &'a RateLimiter,
+    pub(super) name: &'a str,
+    /// It must have been read before the search, so that a copy without lag has all of it.
+    pub(super) origin: &'a JetStreamStream,
+}
+
+impl CopySearch<'_> {
+    pub(super) async fn copies(&self, freshness: Freshness) -> Result<Vec<StreamCopy>> {
+        let topology = self.topology(freshness).await?;
+        let unread = topology.unread.iter().filter(|other| *other != self.name);
         let mut copies: Vec<StreamCopy> = unread.map(|other| StreamCopy::unread(other)).collect();
-        for other in topology.copies.get(name).into_iter().flatten() {
-            match self.copy_info(pace, other).await {
-                Ok(info) => copies.extend(self.position(pace, name, origin, &info).await),
+        for other in topology.copies.get(self.name).into_iter().flatten() {
+            match self.copy_info(other).await {
+                Ok(info) => copies.extend(self.position(&info).await),
                 Err(e) if e.class == Class::Gone => {}
                 Err(_) => copies.push(StreamCopy::unread(other)),
             }
@@ -213,25 +214,19 @@ impl Account {
         Ok(copies)
     }
 
-    async fn copy_info(&self, pace: &RateLimiter, stream: &str) -> Result<Info> {
+    async fn copy_info(&self, stream: &str) -> Result<Info> {
         let tail = format!("STREAM.INFO.{}", check_name(stream)?);
-        parse_response(&tail, &self.read(pace, &tail, &Value::Null).await?)
+        parse_response(&tail, &self.account.read(self.limiter, &tail, &Value::Null).await?)
     }
 
     /// How far one stream has copied the origin, over all its links to it.
-    async fn position(
-        &self,
-        pace: &RateLimiter,
-        name: &str,
-        origin: &JetStreamStream,
-        info: &Info,
-    ) -> Option<StreamCopy> {
+    async fn position(&self, info: &Info) -> Option<StreamCopy> {
         let config = &info.config;
         let kind = if config.mirror.is_some() { Kind::Mirror } else { Kind::Source };
         let copy = |filters, copied| StreamCopy { name: config.name.clone(), kind, filters, copied };
         let links: Vec<&Link> =
-            info.mirror.iter().chain(info.sources.iter().flatten()).filter(|link| link.name == name).collect();
-        if links.len() < config.links().filter(|link| link.name == name).count() {
+            info.mirror.iter().chain(info.sources.iter().flatten()).filter(|link| link.name == self.name).collect();
+        if links.len() < config.links().filter(|link| link.name == self.name).count() {
             // The server has not started all of its links yet.
             return Some(copy(Vec::new(), 0));
         }
@@ -243,51 +238,34 @@ impl Account {
             };
             let filters = link.filters();
             let copied = match stored {
-                Some(stored) if stored >= origin.last => {
-                    self.position_past_origin(pace, name, origin, link, stored).await
-                }
-                Some(stored) if !filters.is_empty() => {
-                    self.before_next_match(pace, name, origin, &filters, stored).await
-                }
+                Some(stored) if stored >= self.origin.last => self.position_past_origin(link, stored).await,
+                Some(stored) if !filters.is_empty() => self.before_next_match(&filters, stored).await,
                 Some(stored) => stored,
-                None if link.reports_no_lag() && !config.may_refuse_messages() => origin.last,
+                None if link.reports_no_lag() && !config.may_refuse_messages() => self.origin.last,
                 None => 0,
             };
             copies.push(copy(filters, copied));
         }
-        let (lagging, current): (Vec<_>, Vec<_>) = copies.into_iter().partition(|copy| copy.copied < origin.last);
+        let (lagging, current): (Vec<_>, Vec<_>) = copies.into_iter().partition(|copy| copy.copied < self.origin.last);
         if lagging.is_empty() { current } else { lagging }.into_iter().reduce(StreamCopy::merged)
     }
 
     /// The position of a copy at or past the origin's end. It is ahead if messages arrived since the origin was read.
     /// If it is still ahead of a local origin, the origin was recreated and the position says nothing.
-    async fn position_past_origin(
-        &self,
-        pace: &RateLimiter,
-        name: &str,
-        origin: &JetStreamStream,
-        link: &Link,
-        stored: u64,
-    ) -> u64 {
-        let plausible = stored == origin.last
+    async fn position_past_origin(&self, link: &Link, stored: u64) -> u64 {
+        let plausible = stored == self.origin.last
             || link.external.is_some()
-            || self.copy_info(pace, name).await.is_ok_and(|now| stored <= now.state.last_seq);
-        if plausible { origin.last } else { 0 }
+            || self.copy_info(self.name).await.is_ok_and(|now| stored <= now.state.last_seq);
+        if plausible { self.origin.last } else { 0 }
     }
 
     /// The sequence before the first message after `stored` that matches a filter.
-    async fn before_next_match(
-        &self,
-        pace: &RateLimiter,
-        name: &str,
-        origin: &JetStreamStream,
-        filters: &[String],
-        stored: u64,
-    ) -> u64 {
-        let tail = format!("STREAM.MSG.GET.{name}");
-        let mut copied = origin.last;
+    async fn before_next_match(&self, filters: &[String], stored: u64) -> u64 {
+        let tail = format!("STREAM.MSG.GET.{}", self.name);
+        let mut copied = self.origin.last;
         for filter in filters {
-            let next = self.read(pace, &tail, &json!({ "seq": stored + 1, "next_by_subj": filter })).await;
+            let next =
+                self.account.read(self.limiter, &tail, &json!({ "seq": stored + 1, "next_by_subj": filter })).await;
             match next.and_then(|response| parse_response::<MessageResponse>(&tail, &response)) {
                 Ok(found) => copied = copied.min(found.message.seq.saturating_sub(1)),
                 Err(e) if e.class == Class::Gone => {}
@@ -298,31 +276,31 @@ impl Account {
         copied
     }
 
-    async fn topology(&self, pace: &RateLimiter, freshness: Freshness) -> Result<Arc<Topology>> {
+    async fn topology(&self, freshness: Freshness) -> Result<Arc<Topology>> {
         if freshness == Freshness::Now {
-            return self.read_topology(pace).await.map(Arc::new);
+            return self.read_topology().await.map(Arc::new);
         }
-        let mut cached = self.copy_index().cached.lock().await;
+        let mut cached = self.account.copy_index.cached.lock().await;
         if let Some((_, topology)) = cached.as_ref().filter(|(at, _)| at.elapsed() < SCAN_CACHE) {
             return Ok(topology.clone());
         }
-        let topology = Arc::new(self.read_topology(pace).await?);
+        let topology = Arc::new(self.read_topology().await?);
         *cached = Some((Instant::now(), topology.clone()));
         Ok(topology)
     }
 
-    async fn read_topology(&self, pace: &RateLimiter) -> Result<Topology> {
-        let refused = &self.copy_index().list_refused;
+    async fn read_topology(&self) -> Result<Topology> {
+        let refused = &self.account.copy_index.list_refused;
         if !refused.load(Ordering::Relaxed) {
-            match self.list_topology(pace).await {
+            match self.list_topology().await {
                 Err(e) if e.class == Class::Refused => refused.store(true, Ordering::Relaxed),
                 other => return other,
             }
         }
         // STREAM.LIST is an optional permission. Without it, each stream is read separately.
         let mut topology = Topology::default();
-        for name in self.streams(pace).await? {
-            match self.copy_info(pace, &name).await {
+        for name in self.account.streams(self.limiter).await? {
+            match self.copy_info(&name).await {
                 Ok(info) => topology.add(&info.config),
                 Err(e) if e.class == Class::Gone => {}
                 Err(_) => drop(topology.unread.insert(name)),
@@ -332,12 +310,13 @@ impl Account {
     }
 
     /// Reads `STREAM.LIST`. Pages overlap by one stream, so a deletion that shifts them is noticed and hides no stream.
-    async fn list_topology(&self, pace: &RateLimiter) -> Result<Topology> {
+    async fn list_topology(&self) -> Result<Topology> {
         const TAIL: &str = "STREAM.LIST";
         'attempt: for _ in 0..LIST_ATTEMPTS {
             let (mut topology, mut offset, mut last) = (Topology::default(), 0, None::<String>);
             loop {
-                let page: Page = parse_response(TAIL, &self.read(pace, TAIL, &json!({ "offset": offset })).await?)?;
+                let page: Page =
+                    parse_response(TAIL, &self.account.read(self.limiter, TAIL, &json!({ "offset": offset })).await?)?;
                 let (streams, missing) = (page.streams.unwrap_or_default(), page.missing.unwrap_or_default());
                 let names = || streams.iter().map(|info| &info.config.name).chain(&missing);
                 if last.is_some() && names().min().is_none_or(|first| Some(first) > last.as_ref()) {
@@ -353,10 +332,7 @@ impl Account {
                 offset += limit - 1;
             }
         }
-        Err(TargetError::new(
-            Class::Transient,
-            describe_request(TAIL),
-            "the list of streams kept changing; the next scan tries again",
-        ))
+        let why = "the list of streams kept changing; the next scan tries again";
+        Err(TargetError::new(Class::Transient, describe_request(TAIL), why))
     }
 }

@@ -12,11 +12,10 @@ use super::copies::Freshness;
 use super::fingerprint;
 use super::names::StreamName;
 use super::scope::ScopeFilter;
+use crate::text::counted;
 use crate::{Inventory, Item, ReadsOf, Shard};
-use trimtab_target_api::Finding;
-use trimtab_target_api::RateLimiter;
 use trimtab_target_api::filter::FilterMatches;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Finding, RateLimiter, Result, TargetError};
 
 /// Maps a stream's canonical name to the age in seconds at which its messages may be removed, if a rule sets one.
 pub type MaxAgeLookup = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
@@ -25,7 +24,7 @@ pub type MaxAgeLookup = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
 pub struct JetStreamInventory {
     matches: FilterMatches,
     accounts: Vec<Account>,
-    pace: Arc<RateLimiter>,
+    pub(super) limiter: Arc<RateLimiter>,
     max_age: MaxAgeLookup,
 }
 
@@ -34,7 +33,7 @@ impl JetStreamInventory {
     ///
     /// # Errors
     /// If there is no account, or two accounts have the same name.
-    pub fn new(mut accounts: Vec<Account>, pace: Arc<RateLimiter>) -> Result<JetStreamInventory> {
+    pub fn new(mut accounts: Vec<Account>, limiter: Arc<RateLimiter>) -> Result<JetStreamInventory> {
         accounts.sort_by(|one, other| one.name().cmp(other.name()));
         let invalid = |why: String| Err(TargetError::new(Class::Invalid, "reading the list of accounts", why));
         if accounts.is_empty() {
@@ -47,7 +46,7 @@ impl JetStreamInventory {
             )),
             None => Ok(JetStreamInventory {
                 accounts,
-                pace,
+                limiter,
                 max_age: Arc::new(|_| None),
                 matches: FilterMatches::default(),
             }),
@@ -59,23 +58,16 @@ impl JetStreamInventory {
         JetStreamInventory { max_age, ..self }
     }
 
-    pub(super) fn pace(&self) -> &RateLimiter {
-        &self.pace
-    }
-
     pub(super) fn account(&self, name: &str) -> Result<&Account> {
         self.accounts.iter().find(|account| account.name() == name).ok_or_else(|| {
-            TargetError::new(
-                Class::Invalid,
-                format!("looking up account {name:?}"),
-                "the account is not in the configuration",
-            )
+            let why = "the account is not in the configuration";
+            TargetError::new(Class::Invalid, format!("looking up account {name:?}"), why)
         })
     }
 
     async fn read(&self, name: &StreamName, freshness: Freshness) -> Result<Option<SubscriberCandidate>> {
         let age_s = (self.max_age)(&name.subject());
-        let read = self.account(&name.account)?.stream(&self.pace, &name.stream, age_s, freshness).await?;
+        let read = self.account(&name.account)?.stream(&self.limiter, &name.stream, age_s, freshness).await?;
         Ok(read.map(|(stream, consumers)| candidate(name, stream, consumers)))
     }
 }
@@ -118,11 +110,11 @@ impl Inventory for JetStreamInventory {
     }
 
     fn fingerprint(&self) -> BoxFuture<'_, Result<Vec<String>>> {
-        fingerprint::take(&self.accounts, &self.pace).boxed()
+        fingerprint::take(&self.accounts, &self.limiter).boxed()
     }
 
     fn has_fingerprint<'a>(&'a self, fingerprint: &'a [String]) -> BoxFuture<'a, Result<bool>> {
-        fingerprint::matches(&self.accounts, &self.pace, fingerprint).boxed()
+        fingerprint::matches(&self.accounts, &self.limiter, fingerprint).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Shard>>> {
@@ -130,8 +122,8 @@ impl Inventory for JetStreamInventory {
             let filter = ScopeFilter::new(scope)?.recording(&self.matches);
             let mut shards = Vec::new();
             for account in self.accounts.iter().filter(|account| filter.account(account.name())) {
-                account.copy_index().invalidate().await;
-                for stream in account.streams(&self.pace).await? {
+                account.copy_index.invalidate().await;
+                for stream in account.streams(&self.limiter).await? {
                     let name = StreamName::new(account.name(), stream);
                     if filter.stream(&name) {
                         shards.push(name.plain());
@@ -148,11 +140,8 @@ impl Inventory for JetStreamInventory {
     fn scan<'a>(&'a self, shard: &'a str, _scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let read = async move {
             let invalid = || {
-                TargetError::new(
-                    Class::Invalid,
-                    format!("reading {shard:?}"),
-                    "invalid shard name; expected account/stream",
-                )
+                let why = "invalid shard name; expected account/stream";
+                TargetError::new(Class::Invalid, format!("reading {shard:?}"), why)
             };
             let name = StreamName::of_plain(shard).ok_or_else(invalid)?;
             self.read(&name, Freshness::Scan).await
@@ -168,11 +157,8 @@ impl Inventory for JetStreamInventory {
         async move {
             let log = split_subscriber(subject).map_or(subject, |(log, _)| log);
             let invalid = || {
-                TargetError::new(
-                    Class::Invalid,
-                    format!("observing {subject:?}"),
-                    "invalid stream name; expected jetstream://account/stream",
-                )
+                let why = "invalid stream name; expected jetstream://account/stream";
+                TargetError::new(Class::Invalid, format!("observing {subject:?}"), why)
             };
             let name = StreamName::of_subject(log).ok_or_else(invalid)?;
             Ok(self.read(&name, Freshness::Now).await?.map(|log| Candidate::Subscriber(Box::new(log))))
@@ -181,7 +167,7 @@ impl Inventory for JetStreamInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.pace.started()
+        self.limiter.started()
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
@@ -191,11 +177,8 @@ impl Inventory for JetStreamInventory {
                 let name = format!("account {}", account.name());
                 let advice = "allow trimtab's user to publish to $JS.API.> in this account and to subscribe to its inboxes; \
                      docs/jetstream.md lists the minimum permissions";
-                found.push(match account.streams(&self.pace).await {
-Ok(streams) => {
-let noun = if streams.len() == 1 { "stream" } else { "streams" };
-Finding::good(name, format!("{} {noun}, in {}", streams.len(), account.cluster()))
-}
+                found.push(match account.streams(&self.limiter).await {
+Ok(all) => Finding::good(name, format!("{}, in {}", counted(all.len(), "stream"), account.cluster())),
                     Err(e) => Finding::failed(name, &e, advice),
                 });
             }

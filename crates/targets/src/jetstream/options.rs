@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 ///
 /// `allow_msg_schedules`, `allow_msg_counter` and `allow_msg_ttl` are known and deliberately absent.
 #[rustfmt::skip]
-const STREAM: &[&str] = &[
+pub(super) const STREAM: &[&str] = &[
     // Evaluated.
     "name", "subjects", "retention", "mirror", "sources", "sealed", "deny_purge", "max_msg_size", "metadata",
     // Limits that the server applies itself.
@@ -24,7 +24,7 @@ const STREAM: &[&str] = &[
 
 /// Consumer options that the scan evaluates, or that have no effect on which messages are needed.
 #[rustfmt::skip]
-const CONSUMER: &[&str] = &[
+pub(super) const CONSUMER: &[&str] = &[
     // Evaluated.
     "deliver_policy", "ack_policy", "max_deliver", "filter_subject", "filter_subjects", "deliver_subject",
     "inactive_threshold", "direct", "sourcing", "metadata", "pause_until",
@@ -43,17 +43,8 @@ fn is_set(value: &RawValue) -> bool {
     !["null", "false", "0", "\"\"", "[]", "{}"].contains(&value.get())
 }
 
-fn restricting(known: &[&str], fields: &[(&str, &RawValue)]) -> Vec<String> {
+/// The options that are set and not `known`. They make a stream report-only.
+pub(super) fn restricting(known: &[&str], fields: &[(&str, &RawValue)]) -> Vec<String> {
     let other = fields.iter().filter(|(key, value)| !known.contains(key) && is_set(value));
     other.map(|(key, _)| (*key).to_owned()).collect()
-}
-
-/// The options of a stream that make it report-only.
-pub(super) fn restricting_stream(fields: &[(&str, &RawValue)]) -> Vec<String> {
-    restricting(STREAM, fields)
-}
-
-/// The options of a consumer that make its stream report-only.
-pub(super) fn restricting_consumer(fields: &[(&str, &RawValue)]) -> Vec<String> {
-    restricting(CONSUMER, fields)
 }

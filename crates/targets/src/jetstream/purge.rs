@@ -6,8 +6,8 @@ use trimtab_events::subjects::overlap;
 use trimtab_events::{ImpliedReader, JetStreamStream};
 
 use super::admin::ConsumerAdmin;
-use trimtab_target_api::Result;
 use trimtab_target_api::internal::last_check::has_refused;
+use trimtab_target_api::{Result, Skipped};
 
 /// How long one action purges in steps. The next scan continues.
 const STEPS_FOR: Duration = Duration::from_secs(20);
@@ -21,7 +21,7 @@ pub(super) async fn check_readers(
     admin: &ConsumerAdmin<'_>,
     released: &[&str],
     to: u64,
-) -> Result<std::result::Result<Option<String>, String>> {
+) -> Result<std::result::Result<Option<String>, Skipped>> {
     let (mut stream, readers) = admin.readers().await?;
     let (subscribers, states): (Vec<_>, Vec<_>) = readers.into_iter().unzip();
     stream.consumers = states;
@@ -31,7 +31,8 @@ pub(super) async fn check_readers(
     for (name, state) in readers().filter(|(name, _)| !released.contains(name)) {
         if state.present().is_none_or(|state| state.needs() && state.floor < to && overlap(&state.filters, filter)) {
             let kind = if ImpliedReader::parse(name).is_some() { "reader" } else { "consumer" };
-            return Ok(Err(format!("{kind} {name:?} needs what would be purged")));
+            let says = format!("{kind} {name:?} needs what would be purged");
+            return Ok(Err(Skipped { rule: "changed", says, alive: false }));
         }
     }
     Ok(Ok(filter.first().cloned()))
@@ -68,12 +69,12 @@ pub(super) async fn in_steps(
         purged = next;
         if checked.elapsed() > RECHECK_EVERY {
             if let Err(why) = check_readers(admin, &[], to).await? {
-                break why;
+                break why.says;
             }
             checked = Instant::now();
         }
         // The second permit is for the next purge, so that nothing waits between this check and that call.
-        admin.pace.acquire_many(2).await;
+        admin.limiter.acquire_many(2).await;
         stream = admin.stream_info().await?;
         if stream.created_ns != before.created_ns {
             break "the stream was recreated".to_owned();

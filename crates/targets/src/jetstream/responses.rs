@@ -19,6 +19,7 @@ use trimtab_events::{
 
 use super::options;
 use super::readers::Consumer;
+use crate::Undecodable;
 
 /// The metadata label that protects a stream or consumer.
 const KEEP_LABEL: &str = "trimtab.keep";
@@ -41,30 +42,26 @@ pub(super) struct ApiError {
 /// The error field that any response may have.
 #[derive(Debug, Deserialize)]
 pub(super) struct ErrorEnvelope {
-    #[serde(default)]
     pub(super) error: Option<ApiError>,
 }
 
 /// `STREAM.NAMES`
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(super) struct NamesPage {
-    #[serde(default)]
     pub(super) total: usize,
-    #[serde(default)]
     pub(super) streams: Option<Vec<String>>,
 }
 
 /// `CONSUMER.LIST`: one page of consumer details, sorted by name.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(super) struct ListPage<'a> {
-    #[serde(default)]
     pub(super) total: usize,
-    #[serde(default)]
     pub(super) limit: usize,
-    #[serde(borrow, default)]
+    #[serde(borrow)]
     pub(super) consumers: Option<Vec<&'a RawValue>>,
     /// Consumers whose servers did not respond.
-    #[serde(default)]
     pub(super) missing: Option<Vec<String>>,
 }
 
@@ -74,22 +71,17 @@ pub(super) struct StreamInfo {
     config: Box<RawValue>,
     created: String,
     state: StreamState,
-    #[serde(default)]
     mirror: Option<IgnoredAny>,
-    #[serde(default)]
     ts: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 struct StreamConfig {
     name: String,
-    #[serde(default)]
     subjects: Option<Vec<String>>,
     #[serde(default)]
     retention: String,
-    #[serde(default)]
     mirror: Option<IgnoredAny>,
-    #[serde(default)]
     sources: Option<Vec<IgnoredAny>>,
     #[serde(default)]
     sealed: bool,
@@ -97,7 +89,6 @@ struct StreamConfig {
     deny_purge: bool,
     #[serde(default)]
     max_msg_size: i64,
-    #[serde(default)]
     metadata: Option<BTreeMap<String, Box<RawValue>>>,
 }
 
@@ -107,9 +98,7 @@ struct StreamState {
     bytes: u64,
     first_seq: u64,
     last_seq: u64,
-    #[serde(default)]
     first_ts: Option<String>,
-    #[serde(default)]
     last_ts: Option<String>,
 }
 
@@ -185,12 +174,12 @@ impl StreamInfo {
     }
 
     /// Converts the response to a stream without its readers, or says why it is invalid.
-    pub(super) fn read(self, max_payload: u64) -> Result<StreamDetails, String> {
+    pub(super) fn read(self, max_payload: u64) -> Result<StreamDetails, Undecodable> {
         let ages = self.ages();
         let StreamInfo { config, created, state, mirror, ts } = self;
-        let unreadable = |e: serde_json::Error| format!("cannot parse the stream's configuration: {e}");
-        let restricting =
-            options::restricting_stream(&serde_json::from_str::<Config<'_>>(config.get()).map_err(unreadable)?.0);
+        let unreadable = |e: serde_json::Error| Undecodable(format!("cannot parse the stream's configuration: {e}"));
+        let fields: Config<'_> = serde_json::from_str(config.get()).map_err(unreadable)?;
+        let restricting = options::restricting(options::STREAM, &fields.0);
         let config: StreamConfig = serde_json::from_str(config.get()).map_err(unreadable)?;
         let label = |key: &str| label(config.metadata.as_ref()?.get(key).map(AsRef::as_ref));
         let version = label(ServerVersion::LABEL).and_then(|text| ServerVersion::parse(&text));
@@ -204,7 +193,7 @@ impl StreamInfo {
             StreamOwner::User
         };
         let stream = JetStreamStream {
-            created_ns: nanoseconds(&created).ok_or("the response has no valid creation time for the stream")?,
+            created_ns: creation_time(&created, "stream")?,
             read_ms: ts.as_deref().and_then(nanoseconds).map_or(0, |ns| ns / 1_000_000),
             retention: match config.retention.as_str() {
                 "limits" => StreamRetention::Limits,
@@ -241,7 +230,8 @@ pub(super) struct ConsumerInfo {
     /// Empty if all of the consumer's servers are down. The page then lists the name in `missing`.
     #[serde(default)]
     pub(super) name: String,
-    created: String,
+    /// The creation time, exactly as the server wrote it.
+    pub(super) created: String,
     /// Kept as raw JSON, because there may be thousands of consumers and only a few fields are read.
     config: Box<RawValue>,
     #[serde(default)]
@@ -260,17 +250,14 @@ pub(super) struct ConsumerInfo {
     push_bound: bool,
     #[serde(default)]
     pub(super) paused: bool,
-    #[serde(default)]
     ts: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
 struct Sequence {
-    #[serde(default)]
     consumer_seq: u64,
-    #[serde(default)]
     stream_seq: u64,
-    #[serde(default)]
     last_active: Option<String>,
 }
 
@@ -311,12 +298,14 @@ impl<'a> Config<'a> {
     }
 
     /// Parses a field, if it is present and not null.
-    fn get<T: Deserialize<'a>>(&self, key: &str) -> Result<Option<T>, String> {
-        let read = |text| serde_json::from_str(text).map_err(|e| format!("cannot parse the consumer's {key}: {e}"));
+    fn get<T: Deserialize<'a>>(&self, key: &str) -> Result<Option<T>, Undecodable> {
+        let read = |text| {
+            serde_json::from_str(text).map_err(|e| Undecodable(format!("cannot parse the consumer's {key}: {e}")))
+        };
         self.raw(key).map(read).transpose()
     }
 
-    fn text(&self, key: &str) -> Result<Cow<'a, str>, String> {
+    fn text(&self, key: &str) -> Result<Cow<'a, str>, Undecodable> {
         let plain = self.raw(key).unwrap_or("\"\"").strip_prefix('"').and_then(|text| text.strip_suffix('"'));
         match plain.filter(|text| !text.contains(['\\', '"'])) {
             Some(text) => Ok(Cow::Borrowed(text)),
@@ -324,16 +313,16 @@ impl<'a> Config<'a> {
         }
     }
 
-    fn flag(&self, key: &str) -> Result<bool, String> {
+    fn flag(&self, key: &str) -> Result<bool, Undecodable> {
         Ok(self.get(key)?.unwrap_or(false))
     }
 
-    fn labels(&self) -> Result<BTreeMap<String, &'a RawValue>, String> {
+    fn labels(&self) -> Result<BTreeMap<String, &'a RawValue>, Undecodable> {
         Ok(self.get("metadata")?.unwrap_or_default())
     }
 
     /// Whether the consumer belongs to a mirror or source, in any account, rather than to a user.
-    fn is_mirror_or_source(&self, name: &str, labels: &BTreeMap<String, &RawValue>) -> Result<bool, String> {
+    fn is_mirror_or_source(&self, name: &str, labels: &BTreeMap<String, &RawValue>) -> Result<bool, Undecodable> {
         let named = ["JS_MIRROR_", "JS_SRC_"].iter().any(|prefix| name.starts_with(prefix));
         let noted = labels.keys().any(|key| key.starts_with("_nats.mirror.") || key.starts_with("_nats.src."));
         let used = self.flag("direct")? || self.flag("sourcing")? || self.text("ack_policy")? == "flow_control";
@@ -342,13 +331,9 @@ impl<'a> Config<'a> {
 }
 
 impl ConsumerInfo {
-    fn config(&self) -> Result<Config<'_>, String> {
-        serde_json::from_str(self.config.get()).map_err(|e| format!("cannot parse the consumer's configuration: {e}"))
-    }
-
-    /// The creation time, exactly as the server wrote it.
-    pub(super) fn created(&self) -> &str {
-        &self.created
+    fn config(&self) -> Result<Config<'_>, Undecodable> {
+        serde_json::from_str(self.config.get())
+            .map_err(|e| Undecodable(format!("cannot parse the consumer's configuration: {e}")))
     }
 
     /// The server's time at the read.
@@ -413,11 +398,10 @@ impl ConsumerInfo {
     }
 
     /// Converts the response to a consumer, or says why it is invalid.
-    pub(super) fn read(&self) -> Result<Consumer, String> {
+    pub(super) fn read(&self) -> Result<Consumer, Undecodable> {
         let config = self.config()?;
         let labels = config.labels()?;
-        let created_ns =
-            nanoseconds(&self.created).ok_or("the response has no valid creation time for the consumer")?;
+        let created_ns = creation_time(&self.created, "consumer")?;
         let read_ms = self.read_ns().unwrap_or(0) / 1_000_000;
         let milliseconds = |text: &Option<String>| text.as_deref().and_then(nanoseconds).map(|ns| ns / 1_000_000);
         let last_active_ms = milliseconds(&self.delivered.last_active).max(milliseconds(&self.ack_floor.last_active));
@@ -477,7 +461,7 @@ impl ConsumerInfo {
             listed: (subscriber, Evidence::Present(consumer)),
             max_deliver: config.get("max_deliver")?.unwrap_or(0),
             redelivered: self.num_redelivered.unsigned_abs(),
-            restricting: options::restricting_consumer(&config.0),
+            restricting: options::restricting(options::CONSUMER, &config.0),
         })
     }
 }
@@ -517,4 +501,8 @@ pub(super) fn nanoseconds(text: &str) -> Option<i64> {
 /// Formats nanoseconds since the Unix epoch as a timestamp that the server accepts.
 pub(super) fn timestamp(nanoseconds: i64) -> Option<String> {
     jiff::Timestamp::from_nanosecond(i128::from(nanoseconds)).ok().map(|at| at.to_string())
+}
+
+fn creation_time(text: &str, owner: &str) -> Result<i64, Undecodable> {
+    nanoseconds(text).ok_or_else(|| Undecodable(format!("the response has no valid creation time for the {owner}")))
 }

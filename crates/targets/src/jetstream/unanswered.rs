@@ -36,7 +36,7 @@ pub(super) struct Unanswered<'a> {
 impl Unanswered<'_> {
     /// Whether the server shows the result of the request.
     pub(super) async fn is_executed(&self, admin: &ConsumerAdmin<'_>) -> Result<bool> {
-        admin.pace.acquire_many(2).await;
+        admin.limiter.acquire_many(2).await;
         let stream = admin.stream_info().await?;
         Ok(match (self.verdict, &self.consumer) {
             _ if stream.created_ns != self.before.created_ns => false,
@@ -51,7 +51,7 @@ impl Unanswered<'_> {
         effect.aim = Some(Position::of_sequence(self.end));
         let (started, mut shrunk_at, mut fewest) = (Instant::now(), Instant::now(), self.before.messages);
         while started.elapsed() < REMOVAL_TIMEOUT {
-            admin.pace.acquire().await;
+            admin.limiter.acquire().await;
             if let Ok(stream) = admin.stream_info().await {
                 effect.freed_bytes = i64::try_from(self.before.bytes.saturating_sub(stream.bytes)).ok();
                 if stream.messages < fewest {

@@ -40,7 +40,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo, permit: &Permit) -> Re
     let saved =
         saved.ok_or_else(|| failed(Class::Invalid, "the audit log does not contain the consumer's previous state"))?;
     let admin = act.connect(&name, permit).await?;
-    admin.pace.acquire().await;
+    admin.limiter.acquire().await;
     let stream = admin.stream_info().await?;
     if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {
         let why = "the stream has another creation time than in the audit log, so this is another cluster or the stream \
@@ -56,34 +56,31 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo, permit: &Permit) -> Re
         ));
     }
     match verdict {
-        Verdict::Consume => move_back(&admin, &saved, saved.next(&stream), consume, &mut effect).await?,
+        Verdict::Consume => effect.skipped = move_back(&admin, &saved, saved.next(&stream), consume).await?,
         _ => recreate(&admin, saved, &stream, consume, &mut effect).await?,
     }
     Ok(effect)
 }
 
+/// Returns why the consumer was not moved, if it was not.
 async fn move_back(
     admin: &ConsumerAdmin<'_>,
     saved: &SavedConsumer,
     next: u64,
     consume: &Consume,
-    effect: &mut Effect,
-) -> Result<()> {
+) -> Result<Option<Skipped>> {
     let name = &consume.subscription;
-    let changed = |says: String, alive| Some(Skipped { rule: "changed", says, alive });
+    let changed = |says: String, alive| Ok(Some(Skipped { rule: "changed", says, alive }));
     let Some(info) = admin.info(name).await? else {
-        effect.skipped = changed(format!("consumer {name:?} no longer exists"), false);
-        return Ok(());
+        return changed(format!("consumer {name:?} no longer exists"), false);
     };
-    if info.created() != saved.created {
-        effect.skipped = changed(format!("consumer {name:?} was recreated after the action"), false);
+    if info.created != saved.created {
+        changed(format!("consumer {name:?} was recreated after the action"), false)
     } else if i64::try_from(info.floor()) != Ok(consume.to.entry) {
-        let says = format!("consumer {name:?} has moved to sequence {} since the action", info.floor());
-        effect.skipped = changed(says, true);
+        changed(format!("consumer {name:?} has moved to sequence {} since the action", info.floor()), true)
     } else {
-        admin.reset(name, next, None).await?;
+        admin.reset(name, next, None).await.map(|()| None)
     }
-    Ok(())
 }
 
 async fn recreate(

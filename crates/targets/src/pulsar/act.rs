@@ -28,9 +28,8 @@ use super::subscriptions::{
 use super::trim::{Load, Visit};
 use crate::managed_ledger::Hole;
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
-use trimtab_target_api::Finding;
 use trimtab_target_api::internal::loading::Loading;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Finding, Result, TargetError};
 
 /// How an action waits for its result.
 #[derive(Debug, Clone)]
@@ -86,16 +85,8 @@ impl PulsarAct {
     fn with_source(admin: Arc<Admin>, binary: Arc<Binary>, source: Source, options: ActOptions) -> PulsarAct {
         let times = SubscriptionOptions { times: options.clone(), ..SubscriptionOptions::default() };
         let subscriptions = Subscriptions::with_source(admin.clone(), binary.clone(), source.clone(), times);
-        PulsarAct {
-            admin,
-            binary,
-            source,
-            subscriptions,
-            prepared: TtlCache::new(),
-            settings: TtlCache::new(),
-            registered_at: Mutex::default(),
-            options,
-        }
+        let (prepared, settings, registered_at) = Default::default();
+        PulsarAct { admin, binary, source, subscriptions, prepared, settings, registered_at, options }
     }
 
     /// Parses the decision's topic name, and refreshes the brokers unless a confirmation has just done so.
@@ -167,12 +158,8 @@ impl PulsarAct {
         is_loaded: bool,
         action: BoxFuture<'_, Result<Effect>>,
     ) -> Result<Effect> {
-        match &self.source {
-            Source::Store(_) => action.await,
-            Source::Brokers(brokers) => {
-                brokers.guard_ledger_ids(&topic_of_subject(subject)?, is_loaded, None, &mut None, action).await
-            }
-        }
+        let Source::Brokers(brokers) = &self.source else { return action.await };
+        Ok(brokers.guard_ledger_ids(&topic_of_subject(subject)?, is_loaded, None, action).await?.0)
     }
 
     /// Unloads the topic unless a client has connected to it.

@@ -176,30 +176,23 @@ impl Admin {
     /// # Errors
     /// If an address, a certificate or a key is invalid.
     pub fn new(options: AdminOptions) -> Result<Admin> {
-        let invalid = |what: &str, why: String| TargetError::new(Class::Invalid, what.to_owned(), why);
+        let invalid = |what: &str, why: String| TargetError::new(Class::Invalid, what, why);
         let parse = |url: &String| {
             let parsed = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-            parsed.ok_or_else(|| {
-                invalid(
-                    &format!("reading the broker address {:?}", SecretUrl::new(url)),
-                    "expected http(s)://host:port".into(),
-                )
-            })
+            let what = format!("reading the broker address {:?}", SecretUrl::new(url));
+            parsed.ok_or_else(|| invalid(&what, "expected http(s)://host:port".into()))
         };
         let urls: Vec<Url> = options.urls.iter().map(parse).collect::<Result<_>>()?;
         let certificates = TlsOptions { ca_pem: options.ca_pem.clone(), identity_pem: options.identity_pem.clone() };
-        let http = certificates.http_client().map_err(|why| invalid("setting up TLS to brokers", why))?;
+        let http = certificates.http_client().map_err(|e| invalid("setting up TLS to brokers", e.to_string()))?;
         let http = http.user_agent(USER_AGENT).connect_timeout(response_timeout(CONNECT_TIMEOUT));
         let http = http.timeout(options.timeout).build().map_err(|e| invalid("creating the HTTP client", chain(&e)))?;
         let mut allowed: Vec<(String, u16)> = urls.iter().filter_map(host_of).collect();
         for host in &options.allowed_hosts {
             let url = Url::parse(&format!("https://{host}")).ok();
             let pair = url.as_ref().and_then(host_of).filter(|_| host.contains(':'));
-            allowed.push(
-                pair.ok_or_else(|| {
-                    invalid(&format!("reading the allowed host {host:?}"), "expected host:port".into())
-                })?,
-            );
+            let what = format!("reading the allowed host {host:?}");
+            allowed.push(pair.ok_or_else(|| invalid(&what, "expected host:port".into()))?);
         }
         let calls = Calls::new(options.rate, Some(options.concurrency));
         let calls = calls.map_err(|e| invalid("reading the rate limit for broker calls", e.to_string()))?;
@@ -209,9 +202,9 @@ impl Admin {
             saw_unauthorized: AtomicBool::new(false),
             discovers_brokers: false,
             unanswered: Default::default(),
-            release: TtlCache::new(),
-            is_one_broker: TtlCache::new(),
-            shared: TtlCache::new(),
+            release: TtlCache::default(),
+            is_one_broker: TtlCache::default(),
+            shared: TtlCache::default(),
             homes: Homes::default(),
             options,
             urls,
@@ -358,15 +351,13 @@ impl Admin {
             } else {
                 chain(&e)
             };
-            Unanswered { error: TargetError::new(Class::Transient, what.to_owned(), why), unsent: e.is_connect() }
+            Unanswered { error: TargetError::new(Class::Transient, what, why), unsent: e.is_connect() }
         };
         let response = response.map_err(failed)?;
         let status = response.status();
         let location = response.headers().get("location").and_then(|value| value.to_str().ok());
         let to = location.map(|location| url.join(location)).transpose();
-        let to = to.map_err(|e| {
-            TargetError::new(Class::Transient, what.to_owned(), format!("invalid redirect location: {e}"))
-        })?;
+        let to = to.map_err(|e| TargetError::new(Class::Transient, what, format!("invalid redirect location: {e}")))?;
         let headers = response.headers().clone();
         let mut body = response.bytes().await.map_err(failed)?.to_vec();
         if let Some(token) = token.filter(|_| !status.is_success()) {
@@ -397,12 +388,12 @@ impl Admin {
                          not followed; if the broker is trusted, add it to allowed_hosts",
                     to.origin().ascii_serialization()
                 );
-                return Err(TargetError::new(Class::Refused, what.to_owned(), why).into());
+                return Err(TargetError::new(Class::Refused, what, why).into());
             }
             url = to;
         }
         let why = format!("more than {MAX_REDIRECTS} redirects: the brokers disagree about the owner");
-        Err(TargetError::new(Class::Transient, what.to_owned(), why).into())
+        Err(TargetError::new(Class::Transient, what, why).into())
     }
 
     fn check_status(&self, answer: &Answer, what: &str) -> Result<()> {
@@ -418,13 +409,24 @@ impl Admin {
             400 | 406 | 422 => (Class::Invalid, ""),
             _ => (Class::Transient, ""),
         };
-        Err(TargetError::new(class, what.to_owned(), format!("the broker answers {status}: {reason}{advice}")))
+        Err(TargetError::new(class, what, format!("the broker answers {status}: {reason}{advice}")))
     }
 
-    async fn expect_success(&self, method: Method, path: &str, what: String, checked: Checked<'_>) -> Result<Answer> {
-        let answer = self.call_or_repeat(method, path, &what, checked).await?;
-        self.check_status(&answer, &what)?;
-        Ok(answer)
+    async fn expect_success(&self, method: Method, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
+        let answer = self.call_or_repeat(method, path, what, checked).await?;
+        self.check_status(&answer, what).map(|()| answer)
+    }
+
+    /// Reads a resource, starting at the broker with this address.
+    async fn get_from(&self, url: &str, path: &str, what: &str) -> Result<Answer> {
+        let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
+        let answer = self.call_from(&base, &Verb::GET, path, what, Checked::No).await.map_err(|e| e.error)?;
+        self.check_status(&answer, what).map(|()| answer)
+    }
+
+    /// Reads a resource. Any status but success is an error.
+    async fn get(&self, path: &str, what: &str) -> Result<Answer> {
+        self.expect_success(Method::GET, path, what, Checked::No).await
     }
 
     /// The configured broker addresses.
@@ -435,10 +437,7 @@ impl Admin {
     /// Reads one broker's runtime settings and clock. Needs a superuser and has no side effects.
     pub(super) async fn runtime_report(&self, url: &str) -> Result<RuntimeReport> {
         let what = format!("reading the settings of {url}");
-        let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, what.clone(), e))?;
-        let asked = self.call_from(&base, &Verb::GET, "brokers/configuration/runtime", &what, Checked::No).await;
-        let answer = asked.map_err(|e| e.error)?;
-        self.check_status(&answer, &what)?;
+        let answer = self.get_from(url, "brokers/configuration/runtime", &what).await?;
         let settings = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
         Ok(RuntimeReport { settings, clock: answer.date() })
     }

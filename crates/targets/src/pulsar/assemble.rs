@@ -63,6 +63,17 @@ pub(crate) struct Namespace {
     pub(crate) scalable: BTreeSet<String>,
 }
 
+/// Why a topic's bundle is unknown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoBundle {
+    #[error("the topic's hash is in none of the namespace's bundles")]
+    Outside,
+    #[error("the namespace has no bundles")]
+    Absent,
+    #[error("{0}")]
+    Unknown(String),
+}
+
 impl Namespace {
     /// A namespace of which nothing has been read.
     pub(crate) fn unread() -> Namespace {
@@ -88,12 +99,11 @@ impl Namespace {
     }
 
     /// The node name of a topic's bundle.
-    pub(crate) fn bundle(&self, name: &TopicName) -> Result<String, String> {
+    pub(crate) fn bundle(&self, name: &TopicName) -> Result<String, NoBundle> {
         match &self.boundaries {
-            Evidence::Present(bounds) => policies::bundle_of(bounds, name.bundle_hash())
-                .ok_or_else(|| "the topic's hash is in none of the namespace's bundles".to_owned()),
-            Evidence::Absent => Err("the namespace has no bundles".to_owned()),
-            Evidence::Unknown(why) => Err(why.clone()),
+            Evidence::Present(bounds) => policies::bundle_of(bounds, name.bundle_hash()).ok_or(NoBundle::Outside),
+            Evidence::Absent => Err(NoBundle::Absent),
+            Evidence::Unknown(why) => Err(NoBundle::Unknown(why.clone())),
         }
     }
 }

@@ -10,6 +10,7 @@ use trimtab_events::secret::SecretUrl;
 
 use super::auth::{Credentials, plaintext_refusal};
 use super::wire::{BrokerAddress, Connection, ConnectionOptions, Login, Owner, ServerError, TlsOptions, WireError};
+use crate::tls::TlsError;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -76,7 +77,7 @@ pub struct Binary {
     configured: Vec<Host>,
     registered: Mutex<Vec<BrokerAddress>>,
     /// Built on first use, so that the system's root certificates are loaded only if TLS is used.
-    tls_config: OnceLock<std::result::Result<Arc<ClientConfig>, String>>,
+    tls_config: OnceLock<std::result::Result<Arc<ClientConfig>, TlsError>>,
 }
 
 /// Why connecting to an owner failed.
@@ -85,6 +86,8 @@ enum ConnectError {
     Refused(String),
     Credentials(TargetError),
 }
+
+type Connected = std::result::Result<Connection, ConnectError>;
 
 impl ConnectError {
     fn into_error(self, what: String) -> TargetError {
@@ -130,7 +133,7 @@ impl Binary {
             tls_config: OnceLock::new(),
         };
         if binary.options.tls || binary.urls.iter().any(|url| url.tls) {
-            binary.tls_config().map_err(|why| invalid("setting up TLS to brokers".to_owned(), why))?;
+            binary.tls_config().map_err(|e| TargetError::new(Class::Invalid, "setting up TLS to brokers", e))?;
         }
         Ok(binary)
     }
@@ -185,16 +188,12 @@ impl Binary {
         *self.registered.lock().await = known.collect();
     }
 
-    fn tls_config(&self) -> std::result::Result<Arc<ClientConfig>, String> {
-        self.tls_config.get_or_init(|| self.options.certificates.client()).clone()
+    fn tls_config(&self) -> std::result::Result<Arc<ClientConfig>, &TlsError> {
+        self.tls_config.get_or_init(|| self.options.certificates.config()).as_ref().cloned()
     }
 
     /// Connects, and tries once more if the token is rejected and another is available.
-    async fn open(
-        &self,
-        address: &BrokerAddress,
-        proxied: Option<&str>,
-    ) -> std::result::Result<Connection, ConnectError> {
+    async fn open(&self, address: &BrokerAddress, proxied: Option<&str>) -> Connected {
         if !address.tls && self.uses_tls() && self.credentials.has_token() {
             let instead = "pulsar.service to pulsar+ssl:// addresses";
             return Err(ConnectError::Refused(plaintext_refusal(&address.to_string(), instead)));
@@ -219,16 +218,10 @@ impl Binary {
         proxied: Option<&str>,
         token: Option<String>,
     ) -> std::result::Result<Connection, WireError> {
-        let tls = match address.tls {
-            true => Some(self.tls_config().map_err(|why| WireError::Connect(address.to_string(), why))?),
-            false => None,
-        };
-        let options = ConnectionOptions {
-            token,
-            tls,
-            connect_timeout: self.options.connect_timeout,
-            request_timeout: self.options.request_timeout,
-        };
+        let tls = address.tls.then(|| self.tls_config()).transpose();
+        let tls = tls.map_err(|e| WireError::Connect(address.to_string(), e.to_string()))?;
+        let BinaryOptions { connect_timeout, request_timeout, .. } = self.options;
+        let options = ConnectionOptions { token, tls, connect_timeout, request_timeout };
         let login = Login { credentials: self.credentials.clone(), ..options.login(address.tls) };
         Connection::open_as(address, proxied, &options, login).await
     }
@@ -251,7 +244,7 @@ impl Binary {
     }
 
     /// Calls `connect` with each address at which lookups start, until one is reachable.
-    async fn try_starts<'a, F: Future<Output = std::result::Result<Connection, ConnectError>>>(
+    async fn try_starts<'a, F: Future<Output = Connected>>(
         &'a self,
         what: String,
         registered: &'a [BrokerAddress],
@@ -283,12 +276,7 @@ impl Binary {
         }
     }
 
-    async fn follow_lookup(
-        &self,
-        start: &BrokerAddress,
-        topic: &str,
-        registered: &[BrokerAddress],
-    ) -> std::result::Result<Connection, ConnectError> {
+    async fn follow_lookup(&self, start: &BrokerAddress, topic: &str, registered: &[BrokerAddress]) -> Connected {
         let mut at = start.clone();
         let mut connection = self.open(&at, None).await?;
         let mut authoritative = false;

@@ -26,7 +26,7 @@ use super::cache::TtlCache;
 use super::inventory::{Brokers, topic_item, with_subscribers};
 use super::ledger_ids::LedgerIdGuard;
 use super::loading::LoadCaches;
-use super::names::{TopicName, percent};
+use super::names::TopicName;
 use super::scope::ScopeFilter;
 use super::{Admin, subscribers};
 use crate::{Changes, Inventory, Item, RateLimiter, Reads, ReadsOf};
@@ -47,7 +47,7 @@ pub const CANNOT_FOLLOW: &str = "a broker's admin API reports no changes; omit -
 /// The inventory of a Pulsar cluster of which only a broker's or proxy's address is known.
 pub struct BrokerInventory {
     pub(super) admin: Arc<Admin>,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
     /// The defaults for settings that the role may not read.
     pub(super) configured: Settings,
     matches: FilterMatches,
@@ -65,15 +65,14 @@ pub struct BrokerInventory {
 }
 
 impl BrokerInventory {
-    /// Reads through `admin`. Each request that makes a broker read a topic's metadata also counts towards `pace`.
-    pub fn new(admin: Arc<Admin>, configured: Settings, pace: Arc<RateLimiter>) -> BrokerInventory {
-        let (matches, owners, loads, ledger_ids) = Default::default();
-        let (namespaces, assigned, settings) = (TtlCache::new(), TtlCache::new(), TtlCache::new());
+    /// Reads through `admin`. Each request that makes a broker read a topic's metadata also counts towards `limiter`.
+    pub fn new(admin: Arc<Admin>, configured: Settings, limiter: Arc<RateLimiter>) -> BrokerInventory {
+        let (matches, owners, loads, ledger_ids, namespaces, assigned, settings) = Default::default();
         BrokerInventory {
             listings: TtlCache::valid_for(namespace::LISTING_VALID_FOR),
-            migration: TtlCache::new(),
+            migration: TtlCache::default(),
             admin,
-            pace,
+            limiter,
             configured,
             matches,
             namespaces,
@@ -151,11 +150,7 @@ impl BrokerInventory {
                 e
             })?,
         };
-        let list = |tenant: String| async move {
-            let (path, what) =
-                (format!("namespaces/{}", percent(&tenant)), format!("listing the namespaces of {tenant}"));
-            self.admin.find::<Vec<String>>(&path, &what).await.map(Option::unwrap_or_default)
-        };
+        let list = |tenant: String| async move { self.admin.list_namespaces(&tenant).await };
         let shards: Vec<Vec<String>> = stream::iter(tenants).map(list).buffered(WINDOW).try_collect().await?;
         let mut shards: Vec<String> = shards.into_iter().flatten().filter(|shard| filter.shard(shard)).collect();
         shards.sort_by(|a, b| a.split('/').cmp(b.split('/')));
@@ -278,7 +273,7 @@ impl Inventory for BrokerInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.pace.started()
+        self.limiter.started()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {

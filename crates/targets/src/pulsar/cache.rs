@@ -21,11 +21,13 @@ struct Computed<T> {
 
 pub(super) struct TtlCache<T>(Mutex<HashMap<String, Entry<T>>>, Duration);
 
-impl<T: Clone> TtlCache<T> {
-    pub(super) fn new() -> TtlCache<T> {
+impl<T: Clone> Default for TtlCache<T> {
+    fn default() -> TtlCache<T> {
         TtlCache::valid_for(VALID_FOR)
     }
+}
 
+impl<T: Clone> TtlCache<T> {
     pub(super) fn valid_for(time: Duration) -> TtlCache<T> {
         TtlCache(Mutex::default(), time)
     }
@@ -87,7 +89,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_share_only_a_read_that_starts_after_them() {
-        let (cache, reads) = (TtlCache::new(), AtomicU32::new(0));
+        let (cache, reads) = (TtlCache::default(), AtomicU32::new(0));
         let call = async |at_ms| {
             tokio::time::sleep(Duration::from_millis(at_ms)).await;
             let read = async {

@@ -12,8 +12,9 @@ use crate::managed_ledger::cursor_info;
 pub(super) const COMPACTION_CURSOR: &str = "__compaction";
 
 /// The contents of one partition. The maximum over all partitions describes the namespace.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Contents {
+    #[default]
     Empty,
     /// Empty except for an open ledger, whose length only its broker knows.
     Open,

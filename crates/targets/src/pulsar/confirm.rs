@@ -166,7 +166,8 @@ impl Check<'_> {
         let configured = &self.act.source.settings(&self.name.namespace).await?;
         let settings = self.broker.as_ref().map_or_else(|| configured.clone(), |broker| broker.applied_to(configured));
         let level = TopicLevel::Known(Arc::new([(self.name.base_subject(), TopicPolicies::of(&own))].into()));
-        let Evidence::Present(effective) = policies::effective(&parse(&namespace), &level, self.name, &settings) else {
+        let decoded = NamespacePolicies::of_json(&namespace);
+        let Evidence::Present(effective) = policies::effective(&decoded, &level, self.name, &settings) else {
             let why = format!("the policies of {} cannot be decoded; check the namespace", self.name.namespace);
             return Err(unconfirmed(why));
         };
@@ -316,10 +317,6 @@ impl Check<'_> {
         }
         Ok(own)
     }
-}
-
-fn parse(namespace: &Value) -> Evidence<NamespacePolicies> {
-    NamespacePolicies::parse(namespace.to_string().as_bytes()).map_or_else(Evidence::Unknown, Evidence::Present)
 }
 
 fn changed_policies(read: &Policies, effective: &Policies) -> Vec<String> {

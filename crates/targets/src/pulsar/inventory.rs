@@ -27,15 +27,14 @@ use super::names::{self, SegmentName, TopicName};
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use super::watches::Watches;
-use crate::bookkeeper::{Layout, layout_of};
-use crate::managed_ledger::{CursorInfo, ManagedLedger};
+use crate::bookkeeper::{Layout, LayoutError, layout_of};
+use crate::managed_ledger::{CursorInfo, ManagedLedger, cursor_info, managed_ledger_info};
 use crate::stores::{Stores, cluster_identity};
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
-use trimtab_target_api::Finding;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::internal::loading::Loading;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Finding, Result, TargetError};
 
 /// Concurrent cursor reads per topic.
 const CURSOR_WINDOW: usize = 16;
@@ -68,7 +67,7 @@ pub struct PulsarInventory {
     stores: Stores,
     settings: Settings,
     ask: Option<Arc<dyn AskBrokers>>,
-    layout: OnceCell<std::result::Result<Layout, String>>,
+    layout: OnceCell<std::result::Result<Layout, LayoutError>>,
     last_ledgers: LastLedgers,
     pub(super) loads: LoadCaches,
     /// By namespace: whether a broker showed an empty `__change_events` when its bundle was assigned a moment ago.
@@ -87,7 +86,8 @@ impl PulsarInventory {
 
     /// An inventory of a cluster whose metadata may be spread over several stores.
     pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
-        let (layout, matches, last_ledgers, loads) = Default::default();
+        let (layout, matches, last_ledgers, loads, has_no_events, recent) = Default::default();
+        let registrations = TtlCache::valid_for(REGISTRATIONS_VALID_FOR);
         PulsarInventory {
             stores,
             settings,
@@ -96,9 +96,9 @@ impl PulsarInventory {
             matches,
             last_ledgers,
             loads,
-            has_no_events: TtlCache::new(),
-            recent: TtlCache::new(),
-            registrations: TtlCache::valid_for(REGISTRATIONS_VALID_FOR),
+            has_no_events,
+            recent,
+            registrations,
         }
     }
 
@@ -115,24 +115,20 @@ impl PulsarInventory {
         &self.settings
     }
 
-    pub(super) async fn layout(&self) -> Result<std::result::Result<Layout, String>> {
+    pub(super) async fn layout(&self) -> Result<std::result::Result<Layout, LayoutError>> {
         let read = || async {
             let root = &self.settings.ledgers_root;
             match self.stores.get(&format!("{root}/LAYOUT")).await? {
                 Some((value, _)) => Ok(layout_of(Some(&value))),
                 None if self.stores.stat(root).await?.is_some() => Ok(layout_of(None)),
-                None => Ok(Err(format!(
-                    "BookKeeper's root {root} does not exist; set ledgers_root or --bookkeeper-metadata"
-                ))),
+                None => Ok(Err(LayoutError::NoRoot(root.clone()))),
             }
         };
         self.layout.get_or_try_init(read).await.cloned()
     }
 
-    async fn ledger_path(&self, id: i64) -> Result<std::result::Result<String, String>> {
-        let root = &self.settings.ledgers_root;
-        let path = |layout: Layout| layout.path(root, id);
-        Ok(self.layout().await?.map(path))
+    pub(super) async fn ledger_path(&self, id: i64) -> Result<std::result::Result<String, LayoutError>> {
+        Ok(self.layout().await?.map(|layout| layout.path(&self.settings.ledgers_root, id)))
     }
 
     /// Addresses of the brokers that are registered now.
@@ -171,7 +167,7 @@ impl PulsarInventory {
     /// If a node cannot be read or decoded.
     pub async fn list(&self, name: &TopicName) -> Result<Option<(ManagedLedger, LastLedger)>> {
         let Some((value, _)) = self.stores.get_synced(&name.path()).await? else { return Ok(None) };
-        let list = crate::managed_ledger::managed_ledger_info(&value)
+        let list = managed_ledger_info(&value)
             .map_err(|e| TargetError::new(Class::Invalid, format!("reading the ledgers of {}", name.subject()), e))?;
         let last = self.last_ledger(&list.ledgers).await?;
         Ok(Some((list, last)))
@@ -185,20 +181,8 @@ impl PulsarInventory {
         let path = format!("{}/{}", name.path(), names::encode(cursor));
         let Some((value, stat)) = self.stores.get_synced(&path).await? else { return Ok(None) };
         let what = || format!("reading the cursor {cursor:?} of {}", name.subject());
-        let info =
-            crate::managed_ledger::cursor_info(&value).map_err(|e| TargetError::new(Class::Invalid, what(), e))?;
+        let info = cursor_info(&value).map_err(|e| TargetError::new(Class::Invalid, what(), e))?;
         Ok(Some(CursorNode { seen: stat.seen(), info }))
-    }
-
-    /// The path of a ledger's node. `None` if the layout is unknown.
-    pub(super) async fn ledger_node(&self, id: i64) -> Result<Option<String>> {
-        Ok(self.ledger_path(id).await?.ok())
-    }
-
-    /// The paths of BookKeeper's root and of its `LAYOUT` node.
-    pub(super) fn ledger_roots(&self) -> [String; 2] {
-        let root = &self.settings.ledgers_root;
-        [root.clone(), format!("{root}/LAYOUT")]
     }
 
     /// False for the root that cluster initialisation formats even if the brokers use another BookKeeper.
@@ -211,7 +195,7 @@ impl PulsarInventory {
         let Some(last) = list.last() else { return Ok(LastLedger::Missing) };
         let path = match self.ledger_path(last.id).await? {
             Ok(path) => path,
-            Err(why) => return Ok(LastLedger::Unknown { why }),
+            Err(e) => return Ok(LastLedger::Unknown { why: e.to_string() }),
         };
         let node = match self.stores.get(&path).await {
             Err(e) if e.class() == Class::Refused => return Ok(LastLedger::Unknown { why: e.to_string() }),
@@ -394,17 +378,7 @@ pub(super) fn with_subscribers<'a>(
 }
 
 fn unreadable_topic(name: &TopicName, facts: &Namespace, settings: &Settings, error: &TargetError) -> LedgerCandidate {
-    let stat = Stat {
-        created_zxid: 0,
-        modified_zxid: 0,
-        children_zxid: 0,
-        created_ms: 0,
-        modified_ms: 0,
-        version: -1,
-        children: 0,
-        children_version: 0,
-        ephemeral: false,
-    };
+    let stat = Stat { version: -1, ..Stat::default() };
     let mut topic = assemble::topic(name, stat, &[], facts, settings);
     topic.ledgers = Evidence::Unknown(error.to_string());
     topic.cursors = Evidence::Unknown(error.to_string());

@@ -29,6 +29,7 @@ const RECENT_MS: i64 = 3_600_000;
 const NEIGHBOURS: usize = 32;
 
 /// What this process knows about the counter.
+#[derive(Default)]
 pub(super) struct LedgerIdGuard {
     /// Why no further action runs.
     stopped: OnceLock<String>,
@@ -39,13 +40,6 @@ pub(super) struct LedgerIdGuard {
     searched: TtlCache<()>,
     /// Held during an action that could get too low an id.
     trial: tokio::sync::Mutex<()>,
-}
-
-impl Default for LedgerIdGuard {
-    fn default() -> LedgerIdGuard {
-        let (stopped, migrated, known, trial) = Default::default();
-        LedgerIdGuard { stopped, migrated, known, searched: TtlCache::new(), trial }
-    }
 }
 
 /// A ledger, and a time by the metadata store's clock.
@@ -153,19 +147,19 @@ impl LedgerIdGuard {
     }
 
     /// Whether the topic was migrated, and no id that was issued since is known to be as high as its own.
-    fn is_in_doubt(&self, topic: &StoredTopic) -> bool {
+    fn is_unproven(&self, topic: &StoredTopic) -> bool {
         let is_proof = |(at_ms, id)| at_ms > created_ms(topic) && Some(id) >= topic.highest_id();
         (self.migrated.load(Ordering::Relaxed) || is_copied(topic)) && !self.known.lock().latest.is_some_and(is_proof)
     }
 
     /// Whether an action has shown that the counter is above the topic's ledgers.
     fn is_above(&self, topic: &StoredTopic) -> bool {
-        !self.is_in_doubt(topic) && self.known.lock().tried.zip(topic.highest_id()).is_some_and(|(id, own)| id >= own)
+        !self.is_unproven(topic) && self.known.lock().tried.zip(topic.highest_id()).is_some_and(|(id, own)| id >= own)
     }
 
     /// Too low an id would hide messages from the topic's cursors, so the topic must not test the counter.
     fn forbids_trial(&self, topic: &StoredTopic) -> bool {
-        !topic.cursors.is_empty() && !topic.list.terminated && self.is_in_doubt(topic)
+        !topic.cursors.is_empty() && !topic.list.terminated && self.is_unproven(topic)
     }
 
     /// Learns from the ledgers that an action has created.
@@ -192,7 +186,7 @@ impl LedgerIdGuard {
 
 impl BrokerInventory {
     /// Reads the topics that can show the counter without a trial. One that cannot be read shows nothing.
-    async fn look_for_recent_ids(&self, name: &TopicName, topic: &StoredTopic) -> Result<()> {
+    async fn search_recent_ids(&self, name: &TopicName, topic: &StoredTopic) -> Result<()> {
         let (guard, namespace) = (&self.ledger_ids, self.namespace(&name.namespace).await?);
         if let Some(change_events) = namespace.topics.iter().find(|other| other.base() == CHANGE_EVENTS) {
             let _ = self.stored(change_events).await;
@@ -209,15 +203,14 @@ impl BrokerInventory {
     }
 
     /// Runs an action on a topic. If it loads the topic, it runs alone until the counter is known to be above the
-    /// topic's ledgers. `seen` saves the read before the action, and `latest` receives the one after it.
+    /// topic's ledgers. `seen` saves the read before the action. Also returns the read after it.
     pub(super) async fn guard_ledger_ids(
         &self,
         name: &TopicName,
         is_loaded: bool,
         seen: Option<&LedgerCandidate>,
-        latest: &mut Option<StoredTopic>,
         action: impl Future<Output = Result<Effect>>,
-    ) -> Result<Effect> {
+    ) -> Result<(Effect, Option<StoredTopic>)> {
         let guard = &self.ledger_ids;
         let read = async || {
             let gone = || TargetError::new(Class::Gone, format!("loading {}", name.subject()), "the topic is gone");
@@ -235,7 +228,7 @@ impl BrokerInventory {
             turn.take_if(|_| guard.is_above(&before));
         }
         if turn.is_some() && guard.refusal().is_none() {
-            Box::pin(self.look_for_recent_ids(name, &before)).await?;
+            Box::pin(self.search_recent_ids(name, &before)).await?;
         }
         let unproven = (turn.is_some() && guard.forbids_trial(&before)).then(|| {
             let says = format!(
@@ -246,20 +239,19 @@ impl BrokerInventory {
             Skipped { rule: Skipped::LEDGER_IDS, says, alive: false }
         });
         if let Some(refusal) = guard.refusal().or(unproven) {
-            return Ok(Effect { skipped: Some(refusal), ..Effect::default() });
+            return Ok((Effect { skipped: Some(refusal), ..Effect::default() }, None));
         }
         let started = Instant::now();
         let mut effect = action.await;
         // If this read fails, nothing is learned, and the next action runs alone too.
-        if let Ok(Some(after)) = self.stored(name).await {
-            guard.compare(name, &before, &after, started);
-            effect.iter_mut().for_each(|effect| effect.freed_bytes = before.freed_bytes(&after));
-            *latest = Some(after);
+        let after = self.stored(name).await.ok().flatten();
+        if let Some(after) = &after {
+            guard.compare(name, &before, after, started);
+            effect.iter_mut().for_each(|effect| effect.freed_bytes = before.freed_bytes(after));
         }
-        if let Ok(effect) = &mut effect {
-            effect.notes.extend(guard.stop_reason());
-        }
+        let mut effect = effect?;
+        effect.notes.extend(guard.stop_reason());
         drop(turn);
-        effect
+        Ok((effect, after))
     }
 }

@@ -74,10 +74,10 @@ impl Default for LoadCaches {
     fn default() -> LoadCaches {
         let topics = TtlCache::valid_for(TOPICS_VALID_FOR);
         LoadCaches {
-            namespaces: TtlCache::new(),
+            namespaces: TtlCache::default(),
             topics,
-            stored: TtlCache::new(),
-            broker: TtlCache::new(),
+            stored: TtlCache::default(),
+            broker: TtlCache::default(),
             dropped_dedup: Mutex::default(),
             woken: Mutex::default(),
             measuring: Semaphore::new(measure::WINDOW),
@@ -96,6 +96,12 @@ pub(super) fn assumed_facts(name: &str, policies: LoadPolicies, settings: &Setti
         ..LoadPolicies::stock_broker()
     };
     NamespaceFacts { name: name.to_owned(), cluster: None, release: None, basis: Basis::Assumed, broker, policies }
+}
+
+/// The facts of a namespace that is not known to be awake, and that cannot be released.
+pub(super) fn asleep(namespace: NamespaceFacts) -> WakeFacts {
+    let namespace = Arc::new(namespace);
+    WakeFacts { namespace, is_awake: false, can_release: false, reader_risk: None, preloads: None, topics: None }
 }
 
 /// Adds the policies that are stored for this cluster only, such as `migrated`. A broker's answer includes them.
@@ -221,15 +227,7 @@ impl<'a> Reader<'a> {
         }
         // A broker answers no question about the bundles of another cluster's namespace.
         if namespace.omitted_local_cluster().is_some() {
-            let namespace = Arc::new(namespace);
-            return Ok(Some(WakeFacts {
-                namespace,
-                is_awake: false,
-                can_release: false,
-                reader_risk: None,
-                preloads: None,
-                topics: None,
-            }));
+            return Ok(Some(asleep(namespace)));
         }
         let system = SystemBundles::new(layout, name, broker.as_deref());
         let (mut partitions, exposed) = match self.admin.is_some() || system.is_partitioned().await? {
@@ -272,14 +270,7 @@ impl<'a> Reader<'a> {
                 Err(error) => Some(ReaderRisk::OwnerUnknown(error.to_string())),
             };
         }
-        Ok(Some(WakeFacts {
-            namespace: Arc::new(namespace),
-            is_awake,
-            can_release,
-            reader_risk,
-            preloads,
-            topics: None,
-        }))
+        Ok(Some(WakeFacts { is_awake, can_release, reader_risk, preloads, ..asleep(namespace) }))
     }
 
     async fn stored(self, store: &PulsarInventory, namespace: &str) -> Result<(Contents, Arc<StoredPolicies>)> {

@@ -32,7 +32,6 @@ mod source;
 mod subscribers;
 pub mod subscriptions;
 mod system_bundles;
-mod text;
 mod trim;
 mod watches;
 

@@ -13,11 +13,13 @@ use trimtab_events::{Evidence, Level, Policies, Retention, Setting};
 
 use super::assemble::Settings;
 use super::names::TopicName;
+use crate::Undecodable;
+use crate::decode::{or_unknown, undecodable};
 use crate::managed_ledger::SHADOW_SOURCE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RawRetention {
+pub(super) struct RawRetention {
     retention_time_in_minutes: i64,
     #[serde(rename = "retentionSizeInMB")]
     retention_size_in_mb: i64,
@@ -47,8 +49,12 @@ pub(crate) struct NamespacePolicies {
 }
 
 impl NamespacePolicies {
-    pub(crate) fn parse(value: &[u8]) -> Result<NamespacePolicies, String> {
-        serde_json::from_slice(value).map_err(|e| format!("cannot decode the namespace's policies: {e}"))
+    pub(crate) fn of_json(json: &serde_json::Value) -> Evidence<NamespacePolicies> {
+        or_unknown(NamespacePolicies::parse(json.to_string().as_bytes()))
+    }
+
+    pub(crate) fn parse(value: &[u8]) -> Result<NamespacePolicies, Undecodable> {
+        serde_json::from_slice(value).map_err(|e| undecodable(format!("cannot decode the namespace's policies: {e}")))
     }
 }
 
@@ -63,14 +69,14 @@ struct RawBundles {
 }
 
 /// The boundaries of a namespace's bundles, from its local policies.
-pub(crate) fn boundaries(value: &[u8]) -> Result<Vec<u32>, String> {
-    let raw: RawLocal =
-        serde_json::from_slice(value).map_err(|e| format!("cannot decode the namespace's local policies: {e}"))?;
+pub(crate) fn boundaries(value: &[u8]) -> Result<Vec<u32>, Undecodable> {
+    let raw: RawLocal = serde_json::from_slice(value)
+        .map_err(|e| undecodable(format!("cannot decode the namespace's local policies: {e}")))?;
     let number = |text: &String| u32::from_str_radix(text.trim_start_matches("0x"), 16);
     let all: Result<Vec<u32>, _> = raw.bundles.boundaries.iter().map(number).collect();
-    let all = all.map_err(|e| format!("a bundle boundary is not a number: {e}"))?;
+    let all = all.map_err(|e| undecodable(format!("a bundle boundary is not a number: {e}")))?;
     if all.len() < 2 || all.windows(2).any(|pair| pair[0] >= pair[1]) {
-        return Err("the bundle boundaries are not in order".to_owned());
+        return Err(undecodable("the bundle boundaries are not in order"));
     }
     Ok(all)
 }
@@ -203,7 +209,7 @@ impl<'de> Visitor<'de> for FileEntries {
 }
 
 /// Decodes a node below `/admin/topic-policies`, as written by `MetadataStoreTopicPoliciesService`.
-pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, String> {
+pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, Undecodable> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Raw {
@@ -212,7 +218,8 @@ pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, Strin
         ttl: Option<i64>,
         subscription_expiration_time_in_minutes: Option<i64>,
     }
-    let raw: Raw = serde_json::from_slice(value).map_err(|e| format!("cannot decode the topic policies: {e}"))?;
+    let raw: Raw =
+        serde_json::from_slice(value).map_err(|e| undecodable(format!("cannot decode the topic policies: {e}")))?;
     Ok(TopicPolicies {
         retention: raw.retention_policies.map(Into::into),
         ttl_s: raw.ttl,
@@ -237,17 +244,8 @@ pub(crate) fn effective(
         TopicLevel::Known(all) => (all.get(&name.base_subject()).copied().unwrap_or_default(), None),
         TopicLevel::Unknown(why) => (TopicPolicies::default(), Some(why.clone())),
     };
-    let first = |topic: Option<i64>, namespace: Option<i64>, broker: i64| match (topic, namespace) {
-        (Some(value), _) => Setting { value, level: Level::Topic },
-        (None, Some(value)) => Setting { value, level: Level::Namespace },
-        (None, None) => Setting { value: broker, level: Level::Broker },
-    };
-    let retention = match (topic.retention, own.retention_policies) {
-        (Some(value), _) => Setting { value, level: Level::Topic },
-        (None, Some(raw)) => Setting { value: raw.into(), level: Level::Namespace },
-        (None, None) => Setting { value: settings.default_retention, level: Level::Broker },
-    };
-    let expiration = first(
+    let retention = first_set(topic.retention, own.retention_policies.map(Into::into), settings.default_retention);
+    let expiration = first_set(
         topic.subscription_expiration_minutes,
         own.subscription_expiration_time_minutes.filter(|minutes| *minutes >= 0),
         settings.default_subscription_expiration_minutes,
@@ -257,7 +255,7 @@ pub(crate) fn effective(
         deleted: own.deleted.unwrap_or(false),
         retention,
         // At namespace level a negative TTL counts as unset; a topic's own 0 counts.
-        ttl_s: first(topic.ttl_s, own.message_ttl_in_seconds.filter(|ttl| *ttl >= 0), settings.default_ttl_s),
+        ttl_s: first_set(topic.ttl_s, own.message_ttl_in_seconds.filter(|ttl| *ttl >= 0), settings.default_ttl_s),
         offload_deletion_lag_ms: lag
             .or(own.offload_deletion_lag_ms)
             .unwrap_or(settings.default_offload_deletion_lag_ms),
@@ -265,6 +263,14 @@ pub(crate) fn effective(
         subscription_expiration_minutes: Some(expiration).filter(|e| e.value > 0 || e.level != Level::Broker),
         topic_level_unknown: unknown,
     })
+}
+
+fn first_set<T>(topic: Option<T>, namespace: Option<T>, broker: T) -> Setting<T> {
+    match (topic, namespace) {
+        (Some(value), _) => Setting { value, level: Level::Topic },
+        (None, Some(value)) => Setting { value, level: Level::Namespace },
+        (None, None) => Setting { value: broker, level: Level::Broker },
+    }
 }
 
 #[cfg(test)]

@@ -14,9 +14,9 @@ use super::broker_settings::BrokerSettings;
 use super::change_events::Contents;
 use super::names::TopicName;
 use super::system_bundles::{preload_refusal, shield_one};
-use super::text::counted;
 use super::trim;
 use crate::outgoing::Checked;
+use crate::text::counted;
 use crate::{LoadGuard, Permit, Record};
 use trimtab_target_api::internal::last_check::Purpose;
 use trimtab_target_api::internal::loading::Loading;
@@ -156,7 +156,7 @@ impl PulsarAct {
                 break;
             }
             let unload = |name: TopicName| async move {
-                let (unloaded, note) = trim::unload_if_idle(&self.admin, &name, Checked::No).await;
+                let (unloaded, note) = trim::unload_if_idle(None, &self.admin, &name, Checked::No).await;
                 let evidence = json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note });
                 (unloaded, record.record(evidence).await)
             };

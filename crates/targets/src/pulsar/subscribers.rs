@@ -198,19 +198,23 @@ fn stored_activity_ms(cursor: &Cursor) -> i64 {
 /// cursor as active, and writes the same time as the closing time of the last ledger. An empty ledger is
 /// dropped instead, so only the time of the ledger list shows that load.
 fn consumer_activity_ms(topic: &LedgerCandidate, cursor: &Cursor) -> i64 {
-    let told = cursor.detail.as_ref().and_then(|detail| detail.told).map_or(0, |told| told.active_ms);
+    let reported = cursor.detail.as_ref().and_then(|detail| detail.told).map_or(0, |stats| stats.active_ms);
     let at = cursor.last_active_ms;
     let ledgers = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let load = |closed_ms: i64| closed_ms > 0 && (at - closed_ms).abs() <= LOAD_WITHIN_MS;
-    if load(topic.seen.modified_ms) || ledgers.iter().any(|info| load(info.closed_ms)) { told } else { at.max(told) }
+    if load(topic.seen.modified_ms) || ledgers.iter().any(|info| load(info.closed_ms)) {
+        reported
+    } else {
+        at.max(reported)
+    }
 }
 
 /// The number of consumers that brokers reported. A total of 0 counts only if every partition was reported.
 fn connected(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<u32> {
-    let told = |cursor: &Cursor| cursor.detail.as_ref().and_then(|detail| detail.told).map(|told| told.consumers);
-    let told: Vec<Option<u32>> = parts.iter().filter_map(|(_, cursor)| cursor.map(told)).collect();
-    match told.iter().flatten().fold(0_u32, |sum, count| sum.saturating_add(*count)) {
-        0 if told.is_empty() || told.contains(&None) => Evidence::not_read(),
+    let reported = |cursor: &Cursor| cursor.detail.as_ref().and_then(|detail| detail.told).map(|stats| stats.consumers);
+    let reported: Vec<Option<u32>> = parts.iter().filter_map(|(_, cursor)| cursor.map(reported)).collect();
+    match reported.iter().flatten().fold(0_u32, |sum, count| sum.saturating_add(*count)) {
+        0 if reported.is_empty() || reported.contains(&None) => Evidence::not_read(),
         sum => Evidence::Present(sum),
     }
 }
@@ -228,11 +232,8 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
     use sha2::{Digest, Sha256};
     let mut hash = Sha256::new();
     for (part, cursor) in parts {
-        match &part.cursors {
-            Evidence::Unknown(why) => {
-                return Evidence::Unknown(format!("the cursors of {} are not known: {why}", part.subject));
-            }
-            Evidence::Present(_) | Evidence::Absent => {}
+        if let Some(why) = part.cursors.unknown() {
+            return Evidence::Unknown(format!("the cursors of {} are not known: {why}", part.subject));
         }
         let Some(cursor) = cursor else { continue };
         if let Some(why) = cursor.mark_delete.unknown() {
@@ -250,7 +251,7 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
         hash.update([0]);
         hash.update(respelled_progress(part, cursor).as_ref().unwrap_or(&detail.progress).as_bytes());
         // A connected consumer counts as activity even if the cursor does not move, and so does its disconnection.
-        if detail.told.is_some_and(|told| told.consumers > 0) {
+        if detail.told.is_some_and(|stats| stats.consumers > 0) {
             hash.update([1]);
         }
     }

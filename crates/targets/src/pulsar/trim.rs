@@ -11,8 +11,8 @@ use super::admin::Admin;
 use super::admin::topics::TopicStats;
 use super::names::TopicName;
 use super::source::Source;
-use super::text::counted;
 use crate::outgoing::Checked;
+use crate::text::counted;
 use trimtab_target_api::internal::last_check::{has_refused, note_clients};
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Permit, Result, TargetError};
@@ -90,7 +90,7 @@ impl<'a> Visit<'a> {
         }
         if self.load == Load::Possible {
             // The unload would load the topic first, which a new protection forbids.
-            let result = unload_for(Some(self.permit), admin, name, Checked::prepare(self.permit)).await;
+            let result = unload_if_idle(Some(self.permit), admin, name, Checked::prepare(self.permit)).await;
             if !has_refused(self.permit) {
                 return result;
             }
@@ -99,7 +99,7 @@ impl<'a> Visit<'a> {
                 return result;
             }
         }
-        unload_for(Some(self.permit), admin, name, Checked::No).await
+        unload_if_idle(Some(self.permit), admin, name, Checked::No).await
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn trim_and_wait(
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;
-                if unload_for(Some(visit.permit), admin, name, Checked::No).await.0 {
+                if unload_if_idle(Some(visit.permit), admin, name, Checked::No).await.0 {
                     visit.load = Load::No;
                 }
                 (retry, wait) = (Retry::Repeat, times.look_every);
@@ -146,12 +146,8 @@ pub(super) async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &Le
 }
 
 /// Unloads a topic unless a client is connected. Returns whether it was unloaded, and otherwise the reason.
-pub(super) async fn unload_if_idle(admin: &Admin, name: &TopicName, checked: Checked<'_>) -> (bool, Option<String>) {
-    unload_for(None, admin, name, checked).await
-}
-
-/// As [`unload_if_idle`]. Reports any client since the load to the verification of `action`.
-async fn unload_for(
+/// Reports any client since the load to the verification of `action`.
+pub(super) async fn unload_if_idle(
     action: Option<&Permit>,
     admin: &Admin,
     name: &TopicName,

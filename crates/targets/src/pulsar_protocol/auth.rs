@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use tokio::sync::Mutex;
 use trimtab_events::internal::input::{Input, display_path};
 
-use self::issuer::Issuer;
 pub use self::issuer::OAuth2Options;
 use self::token_cache::TokenCache;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -84,7 +83,7 @@ impl Credentials {
 
     /// Tokens from the OAuth2 client credentials flow. The issuer is contacted when the first token is needed.
     pub fn from_oauth2(options: OAuth2Options) -> Credentials {
-        Credentials { source: Source::OAuth2(Box::new(TokenCache::new(Issuer::new(options)))), tls_only: false }
+        Credentials { source: Source::OAuth2(Box::new(TokenCache::new(options))), tls_only: false }
     }
 
     /// Restricts tokens to TLS connections, even for a client whose own options do not mention TLS.

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use trimtab_events::internal::input::{BYTE_ORDER_MARK, Input};
 
 use crate::zk::Stat;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError, Undecodable};
 
 pub(crate) fn invalid(path: &Path, why: impl std::fmt::Display) -> TargetError {
     TargetError::new(Class::Invalid, format!("reading snapshot {}", path.display()), why)
@@ -63,11 +63,11 @@ pub(crate) struct Node<'a> {
 
 impl Line<'_> {
     /// Decodes the node's value into `value` and returns its stat.
-    pub(crate) fn decoded(&self, value: &mut Vec<u8>) -> std::result::Result<Stat, String> {
+    pub(crate) fn decoded(&self, value: &mut Vec<u8>) -> std::result::Result<Stat, Undecodable> {
         value.clear();
         base64::engine::general_purpose::STANDARD
             .decode_vec(self.data.as_bytes(), value)
-            .map_err(|e| format!("data of {} is not base64: {e}", self.path))?;
+            .map_err(|e| Undecodable(format!("data of {} is not base64: {e}", self.path)))?;
         Ok(self.stat())
     }
 
@@ -97,16 +97,6 @@ pub struct Header {
     pub taken_ms: Option<i64>,
 }
 
-impl Header {
-    /// The identity of the snapshot's cluster, or else of the file.
-    pub(crate) fn identity(&self, file: &Path) -> String {
-        match &self.source {
-            Some(source) => format!("snapshot of {source}"),
-            None => format!("snapshot {}", file.display()),
-        }
-    }
-}
-
 pub(crate) fn header(path: &Path) -> Result<Header> {
     let mut reader = BufReader::new(open_decompressed(path)?);
     let mut first = Vec::new();
@@ -122,11 +112,12 @@ pub(crate) fn header(path: &Path) -> Result<Header> {
     Ok(Header { scan_order: line.order.is_some(), source: line.source.map(Cow::into_owned), taken_ms: line.taken_ms })
 }
 
-pub(crate) fn parse_line(bytes: &[u8]) -> std::result::Result<Line<'_>, String> {
+pub(crate) fn parse_line(bytes: &[u8]) -> std::result::Result<Line<'_>, Undecodable> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err("the line is empty".to_owned());
+        return Err(Undecodable::new("the line is empty"));
     }
-    let not_a_node = |e: &dyn std::fmt::Display| format!("not a node (a JSON object with path, data and stat): {e}");
+    let not_a_node =
+        |e: &dyn std::fmt::Display| Undecodable(format!("not a node (a JSON object with path, data and stat): {e}"));
     // Validating UTF-8 once per line is faster than once per string.
     let text = std::str::from_utf8(bytes).map_err(|e| not_a_node(&e))?;
     serde_json::from_str(text).map_err(|e| not_a_node(&e))
@@ -192,7 +183,6 @@ pub(crate) struct Lines {
     node_path: String,
     value: Vec<u8>,
     line_number: u64,
-    ended: bool,
     end: Option<u64>,
 }
 
@@ -227,7 +217,6 @@ impl Lines {
             node_path: String::new(),
             value: Vec::new(),
             line_number: 0,
-            ended: false,
             end: None,
         })
     }
@@ -293,9 +282,6 @@ impl Lines {
     }
 
     fn next_block(&mut self) -> Result<bool> {
-        if self.ended {
-            return Ok(false);
-        }
         match self.blocks.recv() {
             Ok(Ok(block)) => {
                 (self.block, self.offset) = (block, 0);
@@ -305,10 +291,7 @@ impl Lines {
                 self.line_number += 1;
                 Err(self.error(format!("{e}: the file is truncated or damaged from here on")))
             }
-            Err(_) => {
-                self.ended = true;
-                Ok(false)
-            }
+            Err(_) => Ok(false),
         }
     }
 

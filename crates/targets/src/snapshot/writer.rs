@@ -7,6 +7,7 @@ use std::path::Path;
 use base64::Engine;
 use serde_json::json;
 
+use crate::stores::Stores;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// The counts of a written snapshot.
@@ -79,12 +80,10 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    fn create(path: &Path) -> std::io::Result<Sink> {
-        Ok(Sink {
-            encoder: Encoder::create(path)?,
-            path: path.display().to_string(),
-            totals: SnapshotTotals::default(),
-        })
+    /// Writes a node of a live cluster, if it exists.
+    pub(crate) async fn copy_node(&mut self, stores: &Stores, path: &str) -> Result<()> {
+        let read = stores.zookeeper(path)?.get_full(path).await?;
+        read.map_or(Ok(()), |(value, stat)| self.line(node(path, &value, &stat), json!({})))
     }
 
     /// Writes the fields of the objects `value` and `more` as one line.
@@ -95,11 +94,8 @@ impl Sink {
         let mut text = value.to_string();
         text.push('\n');
         self.totals.lines += 1;
-        self.encoder.write(text.as_bytes()).map_err(|e| self.failed(&e))
-    }
-
-    fn failed(&self, e: &std::io::Error) -> TargetError {
-        TargetError::new(Class::Transient, format!("writing snapshot {}", self.path), e)
+        let failed = |e| TargetError::new(Class::Transient, format!("writing snapshot {}", self.path), e);
+        self.encoder.write(text.as_bytes()).map_err(failed)
     }
 }
 
@@ -126,7 +122,8 @@ pub(crate) async fn to_file(path: &Path, write: impl AsyncFnOnce(&mut Sink) -> R
         path.file_name().ok_or_else(|| failed(std::io::Error::other("the path has no file name")))?.to_string_lossy();
     // The extension selects the compression, so the temporary name uses a prefix.
     let partial = path.with_file_name(format!(".partial-{name}"));
-    let mut sink = Sink::create(&partial).map_err(failed)?;
+    let encoder = Encoder::create(&partial).map_err(failed)?;
+    let mut sink = Sink { encoder, path: partial.display().to_string(), totals: SnapshotTotals::default() };
     let written = write(&mut sink).await;
     let totals = sink.totals;
     match written.and_then(|()| sink.encoder.finish().map_err(failed)) {

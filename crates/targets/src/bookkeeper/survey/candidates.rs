@@ -5,7 +5,7 @@ use rusqlite::{OptionalExtension, params};
 use trimtab_events::internal::CURSOR_LEDGER;
 use trimtab_events::{
     Ceiling, Evidence, Guard, GuardKind, LedgerReference, Missing, NamespaceState, OrphanCandidate, OwnedKind,
-    ReferenceKind, Seen, SurveyReport, TargetClock, ledger_subject,
+    ReferenceKind, Seen, TargetClock, ledger_subject,
 };
 use trimtab_target_api::Result;
 
@@ -63,8 +63,8 @@ impl Survey {
             marks,
             guards,
             ceiling: Ceiling {
-                handed_out: if id < LONG_FROM { self.handed_out.clone() } else { Evidence::Absent },
-                highest_named: self.highest_named.map_or(Evidence::Absent, Evidence::Present),
+                handed_out: if id < LONG_FROM { self.allocated.clone() } else { Evidence::Absent },
+                highest_named: self.highest_referenced.map_or(Evidence::Absent, Evidence::Present),
             },
             clock: TargetClock {
                 newest_ms: self.timeline.newest_ms(),
@@ -187,10 +187,6 @@ impl Survey {
         let rows = select.query_map(params![MAX_EXAMPLES as i64], row).map_err(db_error)?;
         self.report.missing_examples = rows.collect::<rusqlite::Result<_>>().map_err(db_error)?;
         Ok(())
-    }
-
-    pub(crate) fn into_report(self) -> SurveyReport {
-        self.report
     }
 }
 

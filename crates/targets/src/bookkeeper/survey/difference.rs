@@ -38,23 +38,23 @@ impl Survey {
         };
         let tiered = kind_to_number(ReferenceKind::Tiered);
         // A ledger that was allocated after the listing began is not missing.
-        let handed_out = self.handed_out.present().copied().unwrap_or(0);
-        let wanted = |id: i64, kind: u8| kind != tiered && (id < handed_out || id >= LONG_FROM);
-        let mut name = next_reference()?;
+        let allocated = self.allocated.present().copied().unwrap_or(0);
+        let wanted = |id: i64, kind: u8| kind != tiered && (id < allocated || id >= LONG_FROM);
+        let mut reference = next_reference()?;
         while let Some(id) = next_ledger()? {
-            while let Some((at, kind, owner, _)) = name.filter(|(at, ..)| *at < id) {
+            while let Some((at, kind, owner, _)) = reference.filter(|(at, ..)| *at < id) {
                 if wanted(at, kind) {
                     record_missing(at, kind, owner)?;
                 }
-                name = next_reference()?;
+                reference = next_reference()?;
             }
             let (mut kinds, mut referrer, mut size) = (0_u32, None, 0);
-            while let Some((_, kind, owner, bytes)) = name.filter(|(at, ..)| *at == id) {
+            while let Some((_, kind, owner, bytes)) = reference.filter(|(at, ..)| *at == id) {
                 kinds |= 1 << kind;
                 referrer = Some(owner);
                 // A shadow topic lists the ledgers of its source, which count once.
                 size = bytes.unwrap_or(0).max(size);
-                name = next_reference()?;
+                reference = next_reference()?;
             }
             self.referenced_bytes = self.referenced_bytes.saturating_add(size.unsigned_abs());
             // A topic that records the BookKeeper copy as deleted no longer uses it, and never deletes it again.
@@ -65,11 +65,11 @@ impl Survey {
             }
             count_comparison(&mut self.report.comparison, id, kinds);
         }
-        while let Some((at, kind, owner, _)) = name {
+        while let Some((at, kind, owner, _)) = reference {
             if wanted(at, kind) {
                 record_missing(at, kind, owner)?;
             }
-            name = next_reference()?;
+            reference = next_reference()?;
         }
         Ok(())
     }
@@ -116,26 +116,16 @@ impl Survey {
     }
 
     /// Records the metadata of an unreferenced ledger, or the read error that leaves it unknown.
-    pub(crate) fn record_metadata(&mut self, id: i64, read: std::result::Result<(&[u8], Stat), String>) -> Result<()> {
+    pub(crate) fn record_metadata(&mut self, id: i64, read: Result<(&[u8], Stat)>) -> Result<()> {
         let ((value, stat), why) = match read {
             Ok(read) => (read, None),
-            Err(why) => ((&[][..], Stat::default()), Some(why)),
+            Err(why) => ((&[][..], Stat::default()), Some(why.to_string())),
         };
         let mut insert =
             self.db.prepare_cached("INSERT INTO detail VALUES(?, ?, ?, ?, ?, ?, ?, ?)").map_err(db_error)?;
-        insert
-            .execute(params![
-                id,
-                value,
-                stat.version,
-                stat.created_zxid,
-                stat.modified_zxid,
-                stat.created_ms,
-                stat.modified_ms,
-                why
-            ])
-            .map(drop)
-            .map_err(db_error)
+        let Stat { version, created_zxid, modified_zxid, created_ms, modified_ms, .. } = stat;
+        let row = params![id, value, version, created_zxid, modified_zxid, created_ms, modified_ms, why];
+        insert.execute(row).map(drop).map_err(db_error)
     }
 }
 

@@ -26,7 +26,7 @@ impl Survey {
             }
         }
         // Long ids have a counter of their own, which the survey does not read.
-        let is_newer = |id: i64| match self.handed_out.present().filter(|_| id < LONG_FROM) {
+        let is_newer = |id: i64| match self.allocated.present().filter(|_| id < LONG_FROM) {
             Some(allocated) => id > highest && id >= *allocated,
             None => id > highest && !is_current,
         };

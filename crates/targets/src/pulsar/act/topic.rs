@@ -12,8 +12,8 @@ use trimtab_target_api::{Class, Result};
 use super::{ActOptions, PulsarAct, loaded};
 use crate::pulsar::names::TopicName;
 use crate::pulsar::source::Source;
-use crate::pulsar::text::counted;
 use crate::pulsar::trim::{self, Visit};
+use crate::text::counted;
 use crate::{Effect, Permit};
 
 /// How long an action waits for the expiry, and then for the deletion, of a ledger that it may not be able to free.
@@ -29,12 +29,12 @@ fn possibly_freed(decision: &Decision, seen: &Candidate) -> Option<i64> {
 impl PulsarAct {
     pub(super) async fn act_on_topic(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {
         let name = self.resolve_topic(decision).await?;
-        let (mut trimmed, mut stored) = (None, None);
+        let mut trimmed = None;
         let action = Box::pin(self.visit(&name, decision, seen, permit, &mut trimmed));
-        let effect = match &self.source {
-            Source::Store(_) => action.await?,
+        let (effect, stored) = match &self.source {
+            Source::Store(_) => (action.await?, None),
             Source::Brokers(brokers) => {
-                brokers.guard_ledger_ids(&name, *loaded(seen) == Loaded::Yes, seen.topic(), &mut stored, action).await?
+                brokers.guard_ledger_ids(&name, *loaded(seen) == Loaded::Yes, seen.topic(), action).await?
             }
         };
         if let Some((before, trimmed)) = seen.topic().zip(trimmed).filter(|_| effect.unloaded && !effect.pending)

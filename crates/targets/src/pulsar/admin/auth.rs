@@ -82,10 +82,7 @@ impl Admin {
 
     /// The Pulsar version of one broker. Any authenticated role may read it.
     pub(in crate::pulsar) async fn version(&self, url: &str) -> Result<String> {
-        let what = format!("reading the version of {url}");
-        let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, &what, e))?;
-        let answer = self.call_from(&base, &Verb::GET, VERSION, &what, Checked::No).await.map_err(|e| e.error)?;
-        self.check_status(&answer, &what)?;
+        let answer = self.get_from(url, VERSION, &format!("reading the version of {url}")).await?;
         Ok(String::from_utf8_lossy(&answer.body).trim().trim_matches('"').chars().take(60).collect())
     }
 }

@@ -50,7 +50,7 @@ impl Admin {
     ) -> Result<Option<usize>> {
         let what = format!("asking whether {namespace}/{bundle} has an owner");
         let path = format!("non-persistent/{namespace}/{bundle}");
-        let answer = self.expect_success(Method::GET, &path, what.clone(), Checked::No).await?;
+        let answer = self.get(&path, &what).await?;
         let topics: Option<Vec<String>> = answer.decode(&what)?;
         Ok((answer.status != StatusCode::NO_CONTENT).then(|| topics.unwrap_or_default().len()))
     }
@@ -65,7 +65,7 @@ impl Admin {
         self.homes.forget_owners(namespace);
         let query = next.map(|broker| format!("?destinationBroker={}", percent(broker))).unwrap_or_default();
         let path = format!("namespaces/{namespace}/{bundle}/unload{query}");
-        self.expect_success(Method::PUT, &path, format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)
+        self.expect_success(Method::PUT, &path, &format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)
     }
 
     /// Splits `bundle` so that `topic` has one to itself. The owner keeps all parts and its clients. Needs a superuser.

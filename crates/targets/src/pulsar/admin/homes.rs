@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::Answer;
 use super::inventory::LOAD_STATE;
-use crate::pulsar::names::decode;
+use crate::pulsar::names::{TopicName, decode};
 
 /// Longer than an action. Scans and actions renew the entry when they assign the bundle.
 const VALID_FOR: Duration = Duration::from_secs(300);
@@ -142,7 +142,8 @@ impl Homes {
             return None;
         }
         let home = self.home(namespace)?;
-        let hash = decode(local).map(|local| crc32fast::hash(format!("persistent://{namespace}/{local}").as_bytes()));
+        let name = decode(local).and_then(|local| TopicName::of_subject(&format!("persistent://{namespace}/{local}")));
+        let hash = name.as_ref().map(TopicName::bundle_hash);
         let all = self.owners.lock();
         let owners = all.get(namespace);
         let bundle = owners.and_then(|owners| owners.boundaries.iter().copied().rfind(|start| Some(*start) <= hash));

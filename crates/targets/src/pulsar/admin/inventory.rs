@@ -47,7 +47,7 @@ pub(in crate::pulsar) struct OwnerAddresses {
 
 impl Admin {
     /// Sends a GET request, starting at `broker` if one is given, and repeats it while the broker is busy.
-    async fn get_patiently(
+    async fn get_with_retry(
         &self,
         broker: Option<&Url>,
         path: &str,
@@ -80,19 +80,25 @@ impl Admin {
         checked: Checked<'_>,
     ) -> Result<Answer> {
         if self.discovers_brokers && method == Method::GET {
-            return self.get_patiently(None, path, what, checked).await;
+            return self.get_with_retry(None, path, what, checked).await;
         }
         Box::pin(self.call(method, path, what, checked)).await
     }
 
     /// Reads and decodes a resource. `None` if the broker answers 404.
     pub(in crate::pulsar) async fn find<T: DeserializeOwned>(&self, path: &str, what: &str) -> Result<Option<T>> {
-        let answer = self.get_patiently(None, path, what, Checked::No).await?;
+        let answer = self.get_with_retry(None, path, what, Checked::No).await?;
         if answer.status == StatusCode::NOT_FOUND && is_from_broker(&answer) {
             return Ok(None);
         }
         self.check_status(&answer, what)?;
         answer.decode(what).map(Some)
+    }
+
+    /// The namespaces of a tenant. Empty if it does not exist.
+    pub(in crate::pulsar) async fn list_namespaces(&self, tenant: &str) -> Result<Vec<String>> {
+        let path = format!("namespaces/{}", percent(tenant));
+        Ok(self.find(&path, &format!("listing the namespaces of {tenant}")).await?.unwrap_or_default())
     }
 
     /// The persistent topics of a namespace, with system topics and single partitions. Empty if it does not exist.
@@ -110,7 +116,7 @@ impl Admin {
     /// The local names of a namespace's scalable topics. Brokers before 5.0 have none.
     pub(in crate::pulsar) async fn list_scalable(&self, namespace: &str) -> Result<Vec<String>> {
         let what = format!("listing the scalable topics of {namespace}");
-        let answer = self.get_patiently(None, &format!("scalable/{namespace}"), &what, Checked::No).await?;
+        let answer = self.get_with_retry(None, &format!("scalable/{namespace}"), &what, Checked::No).await?;
         if matches!(answer.status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) {
             return Ok(Vec::new());
         }
@@ -131,7 +137,7 @@ impl Admin {
     /// Source: `ManagedLedgerFactoryImpl.calculateCursorBacklogs` of Pulsar 4.2 and 5.0.
     pub(in crate::pulsar) async fn can_report_offline_totals(&self, owner: &Url, namespace: &str) -> Result<bool> {
         let read = async {
-            let answer = self.get_patiently(Some(owner), VERSION, "reading the broker's version", Checked::No).await?;
+            let answer = self.get_with_retry(Some(owner), VERSION, "reading the broker's version", Checked::No).await?;
             Ok(parse_release(&String::from_utf8_lossy(&answer.body)).filter(|_| answer.status.is_success()))
         };
         // During an upgrade, the brokers run different releases, and a proxy can choose another one for each request.
@@ -163,7 +169,7 @@ impl Admin {
     ) -> Result<Result<T>> {
         let what = format!("reading the {resource} of {}", name.subject());
         let answer =
-            self.get_patiently(broker, &format!("{}/{resource}", name.admin_path()), &what, Checked::No).await?;
+            self.get_with_retry(broker, &format!("{}/{resource}", name.admin_path()), &what, Checked::No).await?;
         match self.check_status(&answer, &what) {
             Err(e) if is_unavailable(answer.status) => Err(e),
             checked => Ok(checked.and_then(|()| answer.decode(&what))),
@@ -178,7 +184,7 @@ impl Admin {
         let what = format!("asking whether {} is loaded", name.subject());
         let topic = format!("{}/{}", name.namespace, percent(&name.local));
         let path = format!("{LOAD_STATE}{topic}");
-        let answer = self.get_patiently(None, &path, &what, Checked::No).await?;
+        let answer = self.get_with_retry(None, &path, &what, Checked::No).await?;
         let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let reason = body["reason"].as_str().unwrap_or_default();
         Ok(match self.check_status(&answer, &what) {

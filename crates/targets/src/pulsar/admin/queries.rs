@@ -15,7 +15,7 @@ use crate::outgoing::Checked;
 use crate::pulsar::allow_list;
 use crate::pulsar::broker_settings::BrokerSettings;
 use crate::pulsar::names::{TopicName, percent};
-use crate::pulsar::policies::TopicPolicies;
+use crate::pulsar::policies::{RawRetention, TopicPolicies};
 use trimtab_target_api::{Class, Result, TargetError};
 
 const EXPIRATION: &str = "subscriptionExpirationTime";
@@ -35,14 +35,6 @@ const LOAD_POLICIES: [(&str, &str); 9] = [
 ];
 /// The newest release whose topic policies are classified.
 const NEWEST_RELEASE: (u32, u32) = (5, 0);
-
-#[derive(Deserialize)]
-struct RawRetention {
-    #[serde(rename = "retentionTimeInMinutes")]
-    minutes: i64,
-    #[serde(rename = "retentionSizeInMB")]
-    mib: i64,
-}
 
 impl Answer {
     /// The web address of the broker or proxy that answered.
@@ -68,7 +60,7 @@ pub(in crate::pulsar) fn parse_release(version: &str) -> Option<(u32, u32)> {
 
 impl Admin {
     async fn get_json<T: DeserializeOwned>(&self, path: &str, what: String) -> Result<T> {
-        self.expect_success(Method::GET, path, what.clone(), Checked::No).await?.decode(&what)
+        self.get(path, &what).await?.decode(&what)
     }
 
     /// As current as [`Admin::get_json`], with one request for concurrent callers.
@@ -87,17 +79,15 @@ impl Admin {
             Err(e) if self.lacks_expiration(&e).await => None,
             answer => answer?,
         };
-        let retention = self.topic_policy(name, "retention").await?;
-        let retention = retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib });
+        let retention = self.topic_policy::<RawRetention>(name, "retention").await?.map(Retention::from);
         let ttl_s = self.topic_policy(name, "messageTTL").await?;
         Ok(TopicPolicies { retention, ttl_s, subscription_expiration_minutes })
     }
 
     /// The policies that apply to a topic at any level except the global one. A broker omits those that it cannot report.
     pub(crate) async fn applied_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
-        let retention = self.applied_policy(name, "retention").await?;
         Ok(TopicPolicies {
-            retention: retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib }),
+            retention: self.applied_policy::<RawRetention>(name, "retention").await?.map(Retention::from),
             ttl_s: self.applied_policy(name, "messageTTL").await?,
             subscription_expiration_minutes: self.applied_policy(name, "subscriptionExpirationTime").await?,
         })
@@ -114,7 +104,7 @@ impl Admin {
     pub(crate) async fn check_is_broker(&self) -> Result<()> {
         let what = format!("reading the version of the broker at {}", self.configured().join(","));
         let advice = "check that this is a broker's web address, such as http://HOST:8080";
-        let answer = self.expect_success(Method::GET, VERSION, what.clone(), Checked::No).await.map_err(|mut e| {
+        let answer = self.get(VERSION, &what).await.map_err(|mut e| {
             if e.class() != Class::Refused {
                 e.why += &format!("; {advice}");
             }
@@ -169,8 +159,7 @@ impl Admin {
     /// The major and minor version of the first broker that answers. `None` if it is unknown.
     pub(crate) async fn release(&self) -> Option<(u32, u32)> {
         let read = async {
-            let answer =
-                self.expect_success(Method::GET, VERSION, "reading the broker's version".to_owned(), Checked::No).await;
+            let answer = self.get(VERSION, "reading the broker's version").await;
             Ok(answer.ok().and_then(|answer| parse_release(&String::from_utf8_lossy(&answer.body))))
         };
         self.release.get("", read).await.ok().flatten()
@@ -215,8 +204,7 @@ impl Admin {
             return Ok(BrokerSettings::new(url.to_owned(), self.runtime_report(url).await?.settings));
         }
         let what = "reading brokers/configuration/runtime";
-        let answer =
-            self.expect_success(Method::GET, "brokers/configuration/runtime", what.to_owned(), Checked::No).await?;
+        let answer = self.get("brokers/configuration/runtime", what).await?;
         Ok(BrokerSettings::new(answer.broker(), answer.decode(what)?))
     }
 

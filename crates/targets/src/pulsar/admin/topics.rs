@@ -30,29 +30,22 @@ pub(crate) struct TopicStats {
 
 /// The statistics of a subscription, from the broker's memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase")]
 pub struct SubscriptionStats {
     /// The connected consumers.
-    #[serde(default)]
     pub consumers: Vec<ConnectedConsumer>,
     /// The replication flag, under the name that some versions use.
-    #[serde(default)]
     replicated: bool,
     /// The replication flag, under the name that other versions use. Some send both.
-    #[serde(default)]
     is_replicated: bool,
     /// Messages that wait for their delivery time.
-    #[serde(default)]
     pub(crate) msg_delayed: u64,
     /// Time of the last delivery, in milliseconds since the Unix epoch. Loading the topic resets it to 0, so 0 means
     /// unknown.
-    #[serde(default)]
     pub last_consumed_timestamp: i64,
     /// Time of the last acknowledgement, in the same form.
-    #[serde(default)]
     pub last_acked_timestamp: i64,
     /// Time of the last request for messages, in the same form.
-    #[serde(default)]
     pub last_consumed_flow_timestamp: i64,
 }
 
@@ -95,31 +88,24 @@ fn parse_ranges(text: &str) -> Option<Vec<Hole>> {
 
 /// A consumer in a topic's statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(default, rename_all = "camelCase")]
 pub struct ConnectedConsumer {
     /// The consumer's name.
-    #[serde(default)]
     pub consumer_name: String,
     /// The consumer's network address.
-    #[serde(default)]
     pub address: String,
     /// When the consumer connected, as the broker formats it.
-    #[serde(default)]
     pub connected_since: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct RawStats {
     ongoing_txn_count: Option<i64>,
-    #[serde(default)]
     msg_out_counter: u64,
-    #[serde(default)]
     msg_in_counter: u64,
     storage_size: Option<i64>,
-    #[serde(default)]
     publishers: Vec<serde_json::Value>,
-    #[serde(default)]
     subscriptions: HashMap<String, SubscriptionStats>,
 }
 
@@ -138,7 +124,7 @@ impl Admin {
     /// Asks the owner to trim a topic.
     pub(crate) async fn trim(&self, name: &TopicName, permit: &Permit) -> Result<()> {
         let path = format!("{}/trim", name.admin_path());
-        self.expect_success(Method::POST, &path, format!("trimming {}", name.subject()), Checked::change(permit))
+        self.expect_success(Method::POST, &path, &format!("trimming {}", name.subject()), Checked::change(permit))
             .await
             .map(|_| ())
     }
@@ -164,14 +150,13 @@ impl Admin {
     /// Unloads a topic. The broker first loads an unloaded topic, so call this only right after an action loaded it.
     pub(crate) async fn unload(&self, name: &TopicName) -> Result<()> {
         let path = format!("{}/unload", name.admin_path());
-        self.expect_success(Method::PUT, &path, format!("unloading {}", name.subject()), Checked::No).await.map(|_| ())
+        self.expect_success(Method::PUT, &path, &format!("unloading {}", name.subject()), Checked::No).await.map(|_| ())
     }
 
     /// Reads who is connected to a topic. This loads the topic, so call it only as part of an action.
     pub(crate) async fn topic_stats(&self, name: &TopicName, checked: Checked<'_>) -> Result<TopicStats> {
         let what = format!("reading the statistics of {}", name.subject());
-        let answer =
-            self.expect_success(Method::GET, &format!("{}/stats", name.admin_path()), what.clone(), checked).await?;
+        let answer = self.expect_success(Method::GET, &format!("{}/stats", name.admin_path()), &what, checked).await?;
         let raw: RawStats =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let consumers = raw.subscriptions.values().map(|subscription| subscription.consumers.len()).sum();
@@ -204,9 +189,7 @@ impl Admin {
         let what = format!("reading the subscription positions of {}", name.subject());
         // Read the consumers first. One that connects later shows in the position, or makes the attach fail.
         let topic_stats = self.topic_stats(name, Checked::No).await?;
-        let answer = self
-            .expect_success(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone(), Checked::No)
-            .await?;
+        let answer = self.get(&format!("{}/internalStats", name.admin_path()), &what).await?;
         let raw: Raw =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what.clone(), e))?;
         let malformed = |text: &str| TargetError::new(Class::Transient, what.clone(), format!("cannot parse {text:?}"));
@@ -247,9 +230,7 @@ impl Admin {
             state: Option<String>,
         }
         let what = format!("reading the cursor states of {}", name.subject());
-        let answer = self
-            .expect_success(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone(), Checked::No)
-            .await?;
+        let answer = self.get(&format!("{}/internalStats", name.admin_path()), &what).await?;
         let raw: Raw = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let switching =
             raw.cursors.into_iter().filter(|(_, cursor)| cursor.state.as_deref() == Some("SwitchingLedger"));
@@ -260,7 +241,7 @@ impl Admin {
     pub(crate) async fn read_chunk(&self, name: &TopicName, entry: Position) -> Result<Option<Chunk>> {
         let path = format!("{}/ledger/{}/entry/{}", name.admin_path(), entry.ledger, entry.entry);
         let what = format!("reading the headers of entry {entry} of {}", name.subject());
-        let answer = self.expect_success(Method::HEAD, &path, what.clone(), Checked::No).await?;
+        let answer = self.expect_success(Method::HEAD, &path, &what, Checked::No).await?;
         let header = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name: &str| header(name).map(str::parse::<u32>).transpose();
         let malformed =

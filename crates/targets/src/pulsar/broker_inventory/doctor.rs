@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::BrokerInventory;
-use crate::pulsar::text::counted;
+use crate::text::counted;
 use trimtab_target_api::{Class, Finding, Result};
 
 impl BrokerInventory {
@@ -56,11 +56,11 @@ impl BrokerInventory {
         }
         if let Ok(Some(broker)) = self.broker_settings().await {
             let store = broker.get("metadataStoreUrl").and_then(|url| url.split(':').next()).unwrap_or("zk");
-            let says = format!("{store}, read through the brokers; orphan ledgers and --follow are not available");
+            let message = format!("{store}, read through the brokers; orphan ledgers and --follow are not available");
             let is_pulsar_4 = matches!(self.admin.release().await, Some((4, _)));
             let limit =
                 if is_pulsar_4 { ", and Pulsar 4 hides the size of an unloaded topic's last ledger" } else { "" };
-            findings.push(Finding::good("metadata store", says + limit));
+            findings.push(Finding::good("metadata store", message + limit));
         }
         findings
     }

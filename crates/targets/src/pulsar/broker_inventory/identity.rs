@@ -14,7 +14,7 @@ use trimtab_target_api::{Class, Result};
 use super::BrokerInventory;
 use super::stored::StoredTopic;
 use crate::pulsar::change_events::COMPACTION_CURSOR;
-use crate::pulsar::names::{TopicName, percent};
+use crate::pulsar::names::TopicName;
 
 const STOCK_POLICIES_SERVICE: &str = "org.apache.pulsar.broker.service.SystemTopicBasedTopicPoliciesService";
 
@@ -87,9 +87,7 @@ impl BrokerInventory {
         // Most clusters have `public`, so its landmarks can also show that a cluster is another one.
         tenants.sort_by_key(|tenant| (tenant != "public", tenant.clone()));
         for tenant in tenants.into_iter().take(MAX_SEARCHED) {
-            let (path, what) =
-                (format!("namespaces/{}", percent(&tenant)), format!("listing the namespaces of {tenant}"));
-            let mut namespaces: Vec<String> = self.admin.find(&path, &what).await?.unwrap_or_default();
+            let mut namespaces = self.admin.list_namespaces(&tenant).await?;
             namespaces.sort();
             for namespace in namespaces {
                 found.extend(self.read_landmark(&cluster, &namespace).await.ok().flatten());

@@ -62,7 +62,7 @@ impl BrokerInventory {
     /// The names of a namespace's topics, as of at most `age` ago.
     pub(super) async fn listing(&self, name: &str, age: Duration) -> Result<Arc<BTreeSet<String>>> {
         let read = async {
-            self.pace.acquire().await;
+            self.limiter.acquire().await;
             Ok(Arc::new(self.admin.list_topics(name).await?.into_iter().collect()))
         };
         self.listings.get_within(name, age, read).await
@@ -79,7 +79,6 @@ impl BrokerInventory {
         topics.sort_unstable_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
         let what = format!("reading the policies of {name}");
         let raw_policies: Option<Value> = self.admin.find(&format!("namespaces/{name}"), &what).await?;
-        let parse = |raw: &Value| NamespacePolicies::parse(raw.to_string().as_bytes());
         let has_partitions = topics.iter().any(|topic| topic.partition.is_some());
         let partitioned = if has_partitions { self.admin.list_partitioned(name).await? } else { Vec::new() };
         let scalable = if raw_policies.is_some() { self.admin.list_scalable(name).await? } else { Vec::new() };
@@ -90,14 +89,12 @@ impl BrokerInventory {
             invalid,
             partitioned: partitioned.into_iter().collect(),
             scalable: scalable.into_iter().collect(),
-            policies: raw_policies
-                .as_ref()
-                .map_or(Evidence::Absent, |raw| parse(raw).map_or_else(Evidence::Unknown, Evidence::Present)),
+            policies: raw_policies.as_ref().map_or(Evidence::Absent, NamespacePolicies::of_json),
             raw_policies: raw_policies.unwrap_or_default(),
             broker: self.broker_settings().await?,
             prepared: OnceCell::new(),
-            partition_counts: TtlCache::new(),
-            topic_policies: TtlCache::new(),
+            partition_counts: TtlCache::default(),
+            topic_policies: TtlCache::default(),
             failed_question: OnceCell::new(),
         })
     }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use trimtab_events::internal::v1::LedgerTime;
 use trimtab_events::{LedgerInfo, Offload, Position, Seen};
 
+use crate::Undecodable;
 use crate::managed_ledger::{CursorInfo, Hole, ManagedLedger, SHADOW_SOURCE, digest_of};
 use crate::pulsar::inventory::CursorNode;
 use crate::pulsar::names;
@@ -87,10 +88,10 @@ impl From<RawPosition> for Position {
 
 impl RawNode {
     /// The API has no transaction ids, so the creation time identifies the node and its version orders the changes.
-    fn seen(&self) -> Result<Seen, String> {
+    fn seen(&self) -> Result<Seen, Undecodable> {
         let parse = |date: &str| match date.parse::<jiff::Timestamp>().map(jiff::Timestamp::as_millisecond) {
             Ok(ms) if ms > 0 => Ok(ms),
-            _ => Err(format!("{date:?} is not a valid time of a metadata node")),
+            _ => Err(Undecodable(format!("{date:?} is not a valid time of a metadata node"))),
         };
         Ok(Seen {
             // Oxia counts versions in 64 bits. They are only compared for equality.
@@ -103,9 +104,9 @@ impl RawNode {
 }
 
 impl TryFrom<RawTopic> for StoredTopic {
-    type Error = String;
+    type Error = Undecodable;
 
-    fn try_from(mut raw: RawTopic) -> Result<StoredTopic, String> {
+    fn try_from(mut raw: RawTopic) -> Result<StoredTopic, Undecodable> {
         let seen = raw.node.seen()?;
         raw.ledgers.sort_by_key(|ledger| ledger.ledger_id);
         // The broker prints its current time for a stored 0, and a ledger without an entry count has a stored 0.
@@ -133,12 +134,13 @@ impl TryFrom<RawTopic> for StoredTopic {
         };
         let cursor =
             |(encoded, raw): (String, RawCursor)| Ok((names::decode(&encoded).unwrap_or(encoded), raw.node()?));
-        Ok(StoredTopic { seen, list, cursors: raw.cursors.into_iter().map(cursor).collect::<Result<_, String>>()? })
+        let cursors = raw.cursors.into_iter().map(cursor).collect::<Result<_, Undecodable>>()?;
+        Ok(StoredTopic { seen, list, cursors })
     }
 }
 
 impl RawCursor {
-    fn node(self) -> Result<CursorNode, String> {
+    fn node(self) -> Result<CursorNode, Undecodable> {
         let (seen, mark_delete) = (self.node.seen()?, self.mark_delete.into());
         let ranges = self.individual_deleted_messages.into_iter().flatten();
         let holes: Vec<_> = ranges.map(|range| Hole { after: range.from.into(), last: range.to.into() }).collect();

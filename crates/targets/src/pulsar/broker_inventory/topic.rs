@@ -59,7 +59,7 @@ impl BrokerInventory {
     }
 
     async fn read_stored(&self, name: &TopicName) -> Result<Found<StoredTopic>> {
-        self.pace.acquire().await;
+        self.limiter.acquire().await;
         let mut stored = self.admin.internal_info(name).await?;
         if stored.as_ref().is_err_and(|e| matches!(e.class(), Class::Transient | Class::Gone)) {
             // A broker answers 500 for a missing topic, and for a cursor that is deleted during the request.
@@ -116,7 +116,7 @@ impl BrokerInventory {
     }
 
     async fn read_last_ledger(&self, name: &TopicName, stored: &StoredTopic) -> Result<(LastLedger, Loaded)> {
-        self.pace.acquire().await;
+        self.limiter.acquire().await;
         let owner = match self.admin.load_state(name).await? {
             LoadState::Loaded => return Ok((LastLedger::Open, Loaded::Yes)),
             LoadState::Unknown(why) => return Ok((last_ledger::unknown(&why), Loaded::Unknown { why })),
@@ -145,7 +145,7 @@ impl BrokerInventory {
         if has_cursors && !self.admin.can_report_offline_totals(owner, &name.namespace).await? {
             return Ok(None);
         }
-        self.pace.acquire().await;
+        self.limiter.acquire().await;
         self.admin.offline_totals(owner, name).await.map(Some)
     }
 

@@ -2,7 +2,7 @@
 
 use super::PulsarInventory;
 use crate::pulsar::assemble::NO_LEDGERS;
-use crate::pulsar::text::counted;
+use crate::text::counted;
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 impl PulsarInventory {
@@ -32,7 +32,7 @@ impl PulsarInventory {
             Ok(Ok(_)) => Finding::good("metadata, ledgers", format!("below {}", self.settings().ledgers_root)),
             Ok(Err(why)) => Finding::bad(
                 "metadata, ledgers",
-                why,
+                why.to_string(),
                 "without the ledger metadata, the size and age of each topic's last ledger are unknown, so that \
                      ledger is kept",
             ),

@@ -91,7 +91,7 @@ impl PulsarInventory {
         }
         let bundle = match scan.facts.bundle(name) {
             Ok(bundle) => bundle,
-            Err(why) => return Ok(Evidence::Unknown(why)),
+            Err(why) => return Ok(Evidence::Unknown(why.to_string())),
         };
         // A lock that was older than the list remains older. In any other case, read the lock again.
         if let Some(known) = scan.locks.lock().await.get(&bundle).filter(|lock| list_modified_zxid > **lock) {

@@ -8,13 +8,16 @@ use tokio::sync::{Mutex, OnceCell};
 use trimtab_events::{Evidence, LedgerCandidate, Partition};
 
 use super::PulsarInventory;
+use crate::decode::or_unknown;
 use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::assemble::Namespace;
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
 use crate::pulsar::loading::{StoredPolicies, add_stored};
 use crate::pulsar::names::{self, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError, Undecodable};
+
+type DecodedPolicies = std::result::Result<StoredPolicies, Undecodable>;
 
 /// A namespace while it is scanned.
 pub(super) struct NamespaceScan {
@@ -63,7 +66,7 @@ impl NamespaceScan {
 impl PulsarInventory {
     async fn namespace_policies(&self, name: &str) -> Result<Evidence<NamespacePolicies>> {
         Ok(match self.stores.get(&format!("/admin/policies/{name}")).await? {
-            Some((value, _)) => NamespacePolicies::parse(&value).map_or_else(Evidence::Unknown, Evidence::Present),
+            Some((value, _)) => or_unknown(NamespacePolicies::parse(&value)),
             None if self.stores.stat("/admin/policies").await?.is_some() => Evidence::Absent,
             None => Evidence::Unknown(
                 "/admin/policies does not exist; give the brokers' configurationMetadataStoreUrl with \
@@ -86,7 +89,7 @@ impl PulsarInventory {
     async fn read_namespace_level(&self, name: &str) -> Result<Namespace> {
         let policies = self.namespace_policies(name).await?;
         let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
-            Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
+            Some((value, _)) => or_unknown(policies::boundaries(&value)),
             None => Evidence::Absent,
         };
 
@@ -146,12 +149,13 @@ impl PulsarInventory {
         Ok(all)
     }
 
-    fn topic_level(&self, contents: &Contents, stored: std::result::Result<StoredPolicies, String>) -> TopicLevel {
+    fn topic_level(&self, contents: &Contents, stored: DecodedPolicies) -> TopicLevel {
         let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
-        stored.map_or_else(TopicLevel::Unknown, |stored| {
-            contents
-                .topic_level(stored.iter().map(|(name, own)| (name.clone(), TopicPolicies::of(own))).collect(), file)
-        })
+        let own = |(name, levels)| (name, TopicPolicies::of(&levels));
+        match stored {
+            Ok(stored) => contents.topic_level(stored.into_iter().map(own).collect(), file),
+            Err(e) => TopicLevel::Unknown(e.to_string()),
+        }
     }
 
     /// Whether any of these topics can have policies of its own. The `--topic-policies` file does not count, because it
@@ -164,7 +168,7 @@ impl PulsarInventory {
                 _ => self.namespace_contents(namespace, &self.change_events(namespace).await?).await,
             },
             Ok(_) => Ok(Contents::Policies),
-            Err(why) => Ok(Contents::Unreadable(why)),
+            Err(why) => Ok(Contents::Unreadable(why.to_string())),
         }
     }
 
@@ -172,7 +176,7 @@ impl PulsarInventory {
     pub(in crate::pulsar) async fn load_policies(&self, namespace: &str) -> Result<(Contents, Arc<StoredPolicies>)> {
         Ok(match self.stored_topic_policies(namespace, None).await? {
             Ok(all) => (self.namespace_contents(namespace, &self.change_events(namespace).await?).await?, all.into()),
-            Err(why) => (Contents::Unreadable(why), Arc::default()),
+            Err(why) => (Contents::Unreadable(why.to_string()), Arc::default()),
         })
     }
 
@@ -196,11 +200,7 @@ impl PulsarInventory {
     }
 
     /// The policies below `/admin/topic-policies`, or why they cannot be decoded.
-    async fn stored_topic_policies(
-        &self,
-        namespace: &str,
-        only: Option<&[TopicName]>,
-    ) -> Result<std::result::Result<StoredPolicies, String>> {
+    async fn stored_topic_policies(&self, namespace: &str, only: Option<&[TopicName]>) -> Result<DecodedPolicies> {
         if !self.may_store_policies().await? {
             return Ok(Ok(BTreeMap::new()));
         }
@@ -214,11 +214,11 @@ impl PulsarInventory {
             for encoded in nodes {
                 let Some((value, _)) = self.stores.get(&format!("{root}/{encoded}")).await? else { continue };
                 let Some(local) = names::decode(&encoded) else {
-                    return Ok(Err(format!("{root}/{encoded} is not a valid topic name")));
+                    return Ok(Err(Undecodable(format!("{root}/{encoded} is not a valid topic name"))));
                 };
                 match policies::stored_topic_policies(&value) {
                     Ok(_) => add_stored(&mut all, format!("persistent://{namespace}/{local}"), kind == "local", &value),
-                    Err(why) => return Ok(Err(format!("{root}/{encoded}: {why}"))),
+                    Err(why) => return Ok(Err(Undecodable(format!("{root}/{encoded}: {why}")))),
                 }
             }
         }

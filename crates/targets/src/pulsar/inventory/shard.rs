@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use trimtab_events::Scope;
 
 use super::{PulsarInventory, topic_item, with_subscribers};
@@ -68,9 +68,6 @@ impl PulsarInventory {
             let topics = topics.filter_map(|got| futures::future::ready(got.transpose()));
             Ok::<_, TargetError>(stream::iter(extra_items).chain(topics).chain(problem).boxed())
         };
-        let items = stream::once(opened)
-            .flat_map(|opened| opened.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
-            .boxed();
-        with_subscribers(items, whole, reads)
+        with_subscribers(stream::once(opened).try_flatten().boxed(), whole, reads)
     }
 }

@@ -12,6 +12,7 @@ use trimtab_events::{Candidate, Cursor, Evidence, LastLedger, LedgerCandidate, L
 use super::loading::SharedPolicies;
 use super::sort::{Place, place};
 use crate::Item;
+use crate::decode::{or_unknown, undecodable};
 use crate::pulsar::allow_list;
 use crate::pulsar::assemble::{self, Namespace, Settings};
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
@@ -20,15 +21,12 @@ use crate::pulsar::loading::{add_stored, add_unclassified};
 use crate::pulsar::names::{self, SegmentName, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::scope::ScopeFilter;
-use crate::snapshot::Node;
+use crate::snapshot::{Emit, Node, NodeError, NodeResult};
 use crate::stores::check_migration_flag;
 
-/// Receives each finished item. Returns false to stop the scan.
-type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
-
-pub(super) struct Assembler<'f> {
+pub(super) struct Assembler {
     settings: Arc<Settings>,
-    filter: &'f ScopeFilter,
+    filter: ScopeFilter,
     last_ledgers: LastLedgers,
     shared: SharedPolicies,
     /// Which subtrees the file contains. A node that is missing from an omitted subtree is unknown, not absent.
@@ -39,6 +37,14 @@ pub(super) struct Assembler<'f> {
     has_extensible_load_manager: bool,
     shard: String,
     facts: Namespace,
+    current: NamespaceNodes,
+    topic: Option<PendingTopic>,
+    wanted: bool,
+}
+
+/// What has been read of the current namespace.
+#[derive(Default)]
+struct NamespaceNodes {
     /// The expected number of bundle locks (from the parent's stat), and the number read.
     locks_seen: (Option<u64>, u64),
     /// The creation zxid of each bundle's lock.
@@ -55,8 +61,6 @@ pub(super) struct Assembler<'f> {
     /// The latest partitioned topic: name, partition count, and whether it is a shadow.
     partitioned: Option<(String, Evidence<u32>, bool)>,
     ledgers: BTreeMap<i64, LastLedger>,
-    topic: Option<PendingTopic>,
-    wanted: bool,
 }
 
 /// A topic whose cursors are still being read.
@@ -68,13 +72,13 @@ struct PendingTopic {
     cursors: Vec<Cursor>,
 }
 
-impl<'f> Assembler<'f> {
+impl Assembler {
     pub(super) fn new(
         settings: Arc<Settings>,
-        filter: &'f ScopeFilter,
+        filter: ScopeFilter,
         last_ledgers: LastLedgers,
         shared: SharedPolicies,
-    ) -> Assembler<'f> {
+    ) -> Assembler {
         Assembler {
             settings,
             filter,
@@ -87,91 +91,80 @@ impl<'f> Assembler<'f> {
             has_extensible_load_manager: false,
             shard: String::new(),
             facts: Namespace::unread(),
-            locks_seen: (None, 0),
-            locks: BTreeMap::new(),
-            split_zxid: None,
-            stored: BTreeMap::new(),
-            stored_error: None,
-            change_events: Contents::Empty,
-            level_known: false,
-            topics: (None, 0),
-            partitioned: None,
-            ledgers: BTreeMap::new(),
+            current: NamespaceNodes::default(),
             topic: None,
             wanted: true,
         }
     }
 
     /// Processes one node. Returns false if the consumer has stopped.
-    pub(super) fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> Result<bool, String> {
+    pub(super) fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> NodeResult<bool> {
         match place(node.path, &self.settings.ledgers_root) {
             Place::Elsewhere => {}
             Place::Migration => check_migration_flag(node.value)?,
             Place::Scalable(shard, encoded) => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 self.facts.scalable.insert(encoded.to_owned());
             }
             Place::PoliciesRoot => self.has_policies = true,
             Place::LedgersRoot => self.has_ledgers = true,
             Place::PartitionedRoot => self.has_partitioned = true,
             Place::Namespace(shard) => {
-                self.enter_namespace(shard, emit)?;
-                self.topics.0 = Some(node.stat.children);
+                self.enter_namespace(shard, emit);
+                self.current.topics.0 = Some(node.stat.children);
             }
             Place::Policies(shard) => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 if let Ok(raw) = serde_json::from_slice(node.value) {
                     self.shared.lock().namespaces.insert(shard.to_owned(), allow_list::of_namespace(&raw));
                 }
-                self.facts.policies =
-                    NamespacePolicies::parse(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
+                self.facts.policies = or_unknown(NamespacePolicies::parse(node.value));
             }
             Place::LocalPolicies(shard) => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 if let Some(policies) = self.shared.lock().namespaces.get_mut(shard) {
                     add_unclassified(policies, node.value);
                 }
-                self.split_zxid = assemble::split_zxid(&node.stat);
-                self.facts.boundaries =
-                    policies::boundaries(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
+                self.current.split_zxid = assemble::split_zxid(&node.stat);
+                self.facts.boundaries = or_unknown(policies::boundaries(node.value));
             }
             Place::LocksRoot => self.has_locks = true,
             Place::OtherLocks => self.has_extensible_load_manager = true,
             Place::Locks(shard) => {
-                self.enter_namespace(shard, emit)?;
-                self.locks_seen.0 = Some(node.stat.children);
+                self.enter_namespace(shard, emit);
+                self.current.locks_seen.0 = Some(node.stat.children);
             }
             Place::Lock(shard, bundle) => {
-                self.enter_namespace(shard, emit)?;
-                self.locks_seen.1 += 1;
+                self.enter_namespace(shard, emit);
+                self.current.locks_seen.1 += 1;
                 if node.stat.ephemeral {
-                    self.locks.insert(bundle.to_owned(), node.stat.created_zxid);
+                    self.current.locks.insert(bundle.to_owned(), node.stat.created_zxid);
                 }
             }
             Place::StoredPolicies { shard, encoded, local } => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 self.stored_policies(encoded, local, node.value);
             }
             Place::Partitioned(shard, encoded) => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 self.finish_topic(emit);
-                self.partitioned =
+                self.current.partitioned =
                     Some((encoded.to_owned(), policies::partitions(node.value), policies::is_shadow(node.value)));
             }
             Place::Ledger(id) => {
                 // A ledger precedes its topic, so the previous topic is complete.
                 self.finish_topic(emit);
                 self.last_ledgers.record(id, node.value);
-                self.ledgers.insert(id, assemble::last_ledger(node.value, node.stat));
+                self.current.ledgers.insert(id, assemble::last_ledger(node.value, node.stat));
             }
             Place::Topic(shard, path) => {
-                self.enter_namespace(shard, emit)?;
+                self.enter_namespace(shard, emit);
                 self.finish_topic(emit);
                 self.begin_topic(path, &node, emit);
             }
             Place::Cursor { topic, encoded } => {
                 let Some(pending) = self.topic.as_mut().filter(|pending| pending.path == topic) else {
-                    return Err(format!("the cursor {} does not follow its topic", node.path));
+                    return Err(NodeError::StrayCursor(node.path.to_owned()));
                 };
                 pending.cursors.push(assemble::cursor(encoded, node.stat, node.value, &self.settings));
                 if encoded == COMPACTION_CURSOR
@@ -186,46 +179,32 @@ impl<'f> Assembler<'f> {
         Ok(self.wanted)
     }
 
-    pub(super) fn finish(&mut self, emit: Emit<'_>) {
-        self.finish_namespace(emit);
-    }
-
-    fn enter_namespace(&mut self, shard: &str, emit: Emit<'_>) -> Result<(), String> {
+    fn enter_namespace(&mut self, shard: &str, emit: Emit<'_>) {
         if self.shard == shard {
-            return Ok(());
+            return;
         }
         self.finish_namespace(emit);
         shard.clone_into(&mut self.shard);
-        let absent_or = |has: bool, what: &str| {
-            if has { Evidence::Absent } else { Evidence::Unknown(format!("the snapshot has no {what}")) }
-        };
         self.facts = Namespace {
-            policies: absent_or(self.has_policies, "/admin/policies"),
+            policies: match self.has_policies {
+                true => Evidence::Absent,
+                false => Evidence::Unknown("the snapshot has no /admin/policies".to_owned()),
+            },
             boundaries: Evidence::Unknown("the snapshot has no local policies for the namespace".to_owned()),
             ..Namespace::unread()
         };
-        self.locks_seen = (None, 0);
-        self.locks.clear();
-        self.split_zxid = None;
-        self.stored.clear();
-        self.stored_error = None;
-        self.change_events = Contents::Empty;
-        self.level_known = false;
-        self.topics = (None, 0);
-        self.partitioned = None;
-        self.ledgers.clear();
-        Ok(())
+        self.current = NamespaceNodes::default();
     }
 
-    fn finish_namespace(&mut self, emit: Emit<'_>) {
+    pub(super) fn finish_namespace(&mut self, emit: Emit<'_>) {
         self.finish_topic(emit);
-        if let (Some(children), seen) = self.topics
+        if let (Some(children), seen) = self.current.topics
             && children != seen
         {
             let message = format!("incomplete snapshot: namespace {} has {seen} of {children} topics", self.shard);
             self.send(Item::Problem(message), emit);
         }
-        self.topics = (None, 0);
+        self.current.topics = (None, 0);
     }
 
     fn send(&mut self, item: Item, emit: Emit<'_>) {
@@ -233,29 +212,32 @@ impl<'f> Assembler<'f> {
     }
 
     fn stored_policies(&mut self, encoded: &str, local: bool, value: &[u8]) {
-        self.level_known = false;
-        let own = names::decode(encoded).ok_or_else(|| format!("{encoded} is not a valid topic name"));
+        self.current.level_known = false;
+        let own = names::decode(encoded).ok_or_else(|| undecodable(format!("{encoded} is not a valid topic name")));
         match own.and_then(|name| policies::stored_topic_policies(value).map(|own| (name, own))) {
             Ok((name, own)) => {
                 let subject = format!("persistent://{}/{name}", self.shard);
                 add_stored(&mut self.shared.lock().topics, subject.clone(), local, value);
-                let entry = self.stored.entry(subject).or_default();
+                let entry = self.current.stored.entry(subject).or_default();
                 *entry = if local { own.or(*entry) } else { entry.or(own) };
             }
-            Err(why) => self.stored_error = Some(format!("stored topic policies: {why}")),
+            Err(why) => self.current.stored_error = Some(format!("stored topic policies: {why}")),
         }
     }
 
     /// The topic-level policies, which are complete once the namespace's own nodes have been read.
     fn topic_level(&self) -> TopicLevel {
-        match &self.stored_error {
+        match &self.current.stored_error {
             Some(why) => TopicLevel::Unknown(why.clone()),
-            None => self.change_events.topic_level(self.stored.clone(), self.settings.topic_policies.as_ref()),
+            None => self
+                .current
+                .change_events
+                .topic_level(self.current.stored.clone(), self.settings.topic_policies.as_ref()),
         }
     }
 
     fn last_ledger(&self, topic: &LedgerCandidate) -> LastLedger {
-        match topic.ledgers.present().and_then(|list| self.ledgers.get(&list.last()?.id)) {
+        match topic.ledgers.present().and_then(|list| self.current.ledgers.get(&list.last()?.id)) {
             Some(last) => last.clone(),
             None if self.has_ledgers => LastLedger::Missing,
             None => LastLedger::Unknown {
@@ -268,13 +250,13 @@ impl<'f> Assembler<'f> {
 
     fn begin_topic(&mut self, path: &str, node: &Node<'_>, emit: Emit<'_>) {
         // The namespace's node counts neither segments nor names from before Pulsar 2.0.
-        self.topics.1 += u64::from(path.split('/').nth(2) == Some("persistent"));
+        self.current.topics.1 += u64::from(path.split('/').nth(2) == Some("persistent"));
         let segment = SegmentName::of_managed_ledger(path);
         let name = segment.as_ref().map(|segment| segment.topic.clone());
         let Some(name) = name.or_else(|| TopicName::of_managed_ledger(path)) else {
             return self.send(Item::Problem(format!("skipped {}: not a valid topic name", node.path)), emit);
         };
-        if !std::mem::replace(&mut self.level_known, true) {
+        if !std::mem::replace(&mut self.current.level_known, true) {
             self.facts.topic_level = self.topic_level();
         }
         let mut candidate = assemble::topic(&name, node.stat, node.value, &self.facts, &self.settings);
@@ -297,21 +279,22 @@ impl<'f> Assembler<'f> {
                 candidate.shadow |= shadow;
             }
         }
-        self.ledgers.clear();
+        self.current.ledgers.clear();
         let path = node.path.to_owned();
         self.topic = Some(PendingTopic { path, name, candidate, children: node.stat.children, cursors: Vec::new() });
     }
 
     fn note_change_events(&mut self, contents: Contents) {
-        self.level_known = false;
-        self.change_events = contents.max(self.change_events.clone());
+        self.current.level_known = false;
+        self.current.change_events = contents.max(self.current.change_events.clone());
     }
 
     fn loaded(&self, name: &TopicName, last: &LastLedger, list_modified_zxid: i64) -> Loaded {
         match last {
             LastLedger::Open => {
-                let lock = self.facts.bundle(name).map_or_else(Evidence::Unknown, |bundle| self.lock(&bundle));
-                assemble::loaded(list_modified_zxid, &lock, self.split_zxid)
+                let lock = self.facts.bundle(name).map(|bundle| self.lock(&bundle));
+                let lock = lock.unwrap_or_else(|e| Evidence::Unknown(e.to_string()));
+                assemble::loaded(list_modified_zxid, &lock, self.current.split_zxid)
             }
             LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
             _ => Loaded::No,
@@ -320,13 +303,13 @@ impl<'f> Assembler<'f> {
 
     fn lock(&self, bundle: &str) -> Evidence<i64> {
         let unknown = |why: &str| Evidence::Unknown(why.to_owned());
-        match self.locks.get(bundle) {
+        match self.current.locks.get(bundle) {
             Some(created_zxid) => Evidence::Present(*created_zxid),
             None if self.has_extensible_load_manager => {
                 unknown("the extensible load manager does not store bundle owners in the metadata store")
             }
             None if !self.has_locks => unknown("the snapshot does not have all of /namespace"),
-            None if self.locks_seen.0.is_some_and(|expected| expected != self.locks_seen.1) => {
+            None if self.current.locks_seen.0.is_some_and(|expected| expected != self.current.locks_seen.1) => {
                 unknown("the snapshot does not have all bundle locks of the namespace")
             }
             None => Evidence::Absent,
@@ -334,7 +317,7 @@ impl<'f> Assembler<'f> {
     }
 
     fn partitioned_topic(&self, name: &TopicName) -> (Evidence<u32>, bool) {
-        match &self.partitioned {
+        match &self.current.partitioned {
             Some((encoded, count, shadow)) if *encoded == names::encode(name.base()) => (count.clone(), *shadow),
             _ if self.has_partitioned => (Evidence::Absent, false),
             _ => (Evidence::Unknown("the snapshot has no /admin/partitioned-topics".to_owned()), false),

@@ -10,7 +10,7 @@ use trimtab_events::internal::load::{LoadPolicies, Neighbour, OwnPolicies, WakeF
 use trimtab_events::{LedgerCandidate, Scope};
 
 use super::Snapshot;
-use crate::pulsar::loading::{StoredPolicies, assumed_facts, recorded_policies, user_topics};
+use crate::pulsar::loading::{StoredPolicies, asleep, assumed_facts, recorded_policies, user_topics};
 use crate::{Inventory, Item, Reads, ReadsOf};
 use trimtab_target_api::Result;
 use trimtab_target_api::internal::loading::{Loading, Release};
@@ -43,11 +43,9 @@ impl Loading for Snapshot {
     }
 
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<WakeFacts>>> {
-        let facts = self.policies.lock().namespaces.get(name).map(|policies| {
-            let namespace = Arc::new(assumed_facts(name, policies.clone(), &self.settings));
-            WakeFacts { namespace, is_awake: false, can_release: true, reader_risk: None, preloads: None, topics: None }
-        });
-        future::ok(facts).boxed()
+        let policies = self.policies.lock().namespaces.get(name).cloned();
+        let facts = policies.map(|policies| asleep(assumed_facts(name, policies, &self.settings)));
+        future::ok(facts.map(|facts| WakeFacts { can_release: true, ..facts })).boxed()
     }
 
     fn topics<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Arc<[Neighbour]>>> {

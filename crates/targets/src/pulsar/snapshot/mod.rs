@@ -8,8 +8,8 @@ mod loading;
 mod sort;
 mod write;
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::{BoxFuture, FutureExt};
@@ -23,10 +23,9 @@ use super::assemble::Settings;
 use super::last_ledgers::LastLedgers;
 use super::names::TopicName;
 use super::scope::ScopeFilter;
-use crate::snapshot::{Header, Lines, Node, header, items};
+use crate::snapshot::{Header, Node, SnapshotFile, items};
 use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::Result;
-use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::internal::loading::Loading;
 
 /// Items per batch from the reading thread to the consumer.
@@ -34,11 +33,8 @@ const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
 pub struct Snapshot {
-    matches: FilterMatches,
-    path: PathBuf,
+    file: SnapshotFile,
     settings: Arc<Settings>,
-    header: Header,
-    lines: Arc<AtomicU64>,
     last_ledgers: LastLedgers,
     policies: SharedPolicies,
     /// The read that [`Snapshot::start_full_scan`] has started.
@@ -51,22 +47,13 @@ impl Snapshot {
     /// # Errors
     /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<Snapshot> {
-        let header = header(path)?;
-        Ok(Snapshot {
-            path: path.to_owned(),
-            settings: Arc::new(settings),
-            header,
-            lines: Arc::default(),
-            started: Mutex::default(),
-            last_ledgers: LastLedgers::default(),
-            policies: SharedPolicies::default(),
-            matches: FilterMatches::default(),
-        })
+        let (started, last_ledgers, policies) = Default::default();
+        Ok(Snapshot { file: SnapshotFile::open(path)?, settings: Arc::new(settings), started, last_ledgers, policies })
     }
 
     /// The snapshot's header.
     pub fn header(&self) -> &Header {
-        &self.header
+        &self.file.header
     }
 
     /// Starts the next scan of all topics now, so that a file is sorted while the caller does other work.
@@ -79,57 +66,23 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Streams the items in scope, in file order (scan order) or name order. If the file is damaged, the error names
+    /// the line, and the earlier items must be discarded.
     fn start_read(&self, filter: ScopeFilter) -> BoxStream<'static, Result<Item>> {
-        let this = Snapshot {
-            matches: self.matches.clone(),
-            path: self.path.clone(),
-            settings: self.settings.clone(),
-            header: self.header.clone(),
-            lines: self.lines.clone(),
-            last_ledgers: self.last_ledgers.clone(),
-            policies: self.policies.clone(),
-            started: Mutex::default(),
-        };
-        items(move |sink| this.read(&filter, sink))
-    }
-
-    /// Reads the file and passes the items in scope to `sink` in batches, in file order (scan order) or name order.
-    ///
-    /// # Errors
-    /// If the file is damaged. The error names the line, and the items already passed on must be discarded.
-    fn read(&self, filter: &ScopeFilter, sink: &mut dyn FnMut(Vec<Item>) -> bool) -> Result<()> {
-        let mut assembler =
-            Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone(), self.policies.clone());
-        let mut batch = Vec::with_capacity(BATCH);
-        let mut wanted = true;
-        let mut emit = |item: Item| {
-            batch.push(item);
-            if batch.len() == BATCH {
-                wanted = wanted && sink(std::mem::replace(&mut batch, Vec::with_capacity(BATCH)));
-            }
-            wanted
-        };
-        if self.header.scan_order {
-            let mut lines = Lines::open(&self.path)?;
-            while let Some(node) = lines.next_node()? {
-                if !assembler.node(node, &mut emit).map_err(|why| lines.error(why))? {
-                    return Ok(());
+        let (file, settings) = (self.file.clone(), self.settings.clone());
+        let mut assembler = Assembler::new(settings.clone(), filter, self.last_ledgers.clone(), self.policies.clone());
+        items(BATCH, move |emit| {
+            let mut take = |node: Node<'_>| assembler.node(node, emit);
+            if file.header.scan_order {
+                file.read_in_order(&mut take)?;
+            } else {
+                for problem in sort::read_sorted(&file, &settings, &mut take)? {
+                    emit(Item::Problem(problem));
                 }
-                self.lines.fetch_add(1, Ordering::Relaxed);
             }
-            lines.finish()?;
-        } else {
-            let mut take = |node: Node<'_>| assembler.node(node, &mut emit);
-            let missing = sort::read_sorted(&self.path, &self.settings, &self.lines, &mut take)?;
-            for problem in missing {
-                let _ = emit(Item::Problem(problem));
-            }
-        }
-        assembler.finish(&mut emit);
-        if !batch.is_empty() {
-            sink(batch);
-        }
-        Ok(())
+            assembler.finish_namespace(emit);
+            Ok(())
+        })
     }
 }
 
@@ -143,11 +96,11 @@ impl Inventory for Snapshot {
     }
 
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
-        self.matches.of(scope)
+        self.file.matches.of(scope)
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
+        futures::future::ready(Ok(self.file.identity())).boxed()
     }
 
     fn shards<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
@@ -156,7 +109,7 @@ impl Inventory for Snapshot {
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let filter = match ScopeFilter::new(scope) {
-            Ok(filter) => filter.recording(&self.matches),
+            Ok(filter) => filter.recording(&self.file.matches),
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let whole = filter.whole_topics();
@@ -188,6 +141,6 @@ impl Inventory for Snapshot {
     }
 
     fn operations(&self) -> u64 {
-        self.lines.load(Ordering::Relaxed)
+        self.file.lines.load(Ordering::Relaxed)
     }
 }

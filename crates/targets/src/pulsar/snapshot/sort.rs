@@ -3,15 +3,14 @@
 //! Sorting uses a temporary SQLite database, so memory use is limited to its cache for any file size.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use rusqlite::{Connection, params};
 
 use crate::managed_ledger::managed_ledger_info;
 use crate::pulsar::assemble::Settings;
 use crate::pulsar::names::{SegmentName, TopicName, is_segment_id, ledger_id};
-use crate::snapshot::{Lines, Node, invalid, parse_line};
+use crate::snapshot::{Lines, Node, SnapshotFile, TakeNode, invalid, parse_line};
 use crate::stores::{MIGRATION, is_within};
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -228,12 +227,8 @@ impl ChildCounts {
 
 /// Reads a file in any order and passes its nodes to `take` in scan order. Returns the gaps below `/managed-ledgers`.
 /// If ledgers or locks are missing, their root is withheld so that the missing nodes count as unknown.
-pub(super) fn read_sorted(
-    path: &Path,
-    settings: &Settings,
-    count: &AtomicU64,
-    take: &mut dyn FnMut(Node<'_>) -> std::result::Result<bool, String>,
-) -> Result<Vec<String>> {
+pub(super) fn read_sorted(file: &SnapshotFile, settings: &Settings, take: TakeNode<'_>) -> Result<Vec<String>> {
+    let path = &file.path;
     let failed = |e: rusqlite::Error| {
         let what = format!("sorting snapshot {}", path.display());
         TargetError::new(Class::Transient, what, format!("{e}; check the free space in the temporary directory"))
@@ -253,7 +248,7 @@ pub(super) fn read_sorted(
         let mut node = load.prepare("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?, ?, ?)").map_err(failed)?;
         let mut ledger = load.prepare("INSERT OR REPLACE INTO ledger VALUES (?, ?, ?)").map_err(failed)?;
         while lines.next_line()? {
-            count.fetch_add(1, Ordering::Relaxed);
+            file.lines.fetch_add(1, Ordering::Relaxed);
             let line = parse_line(lines.bytes()).map_err(|why| lines.error(why))?;
             let stat = line.decoded(&mut value).map_err(|why| lines.error(why))?;
             let place = place(&line.path, &settings.ledgers_root);

@@ -33,14 +33,14 @@ async fn write_all(inventory: &PulsarInventory, scope: &Scope, sink: &mut Sink, 
     sink.line(root.clone(), header)?;
     // With the root in the file, a ledger that is not there counts as missing instead of unknown.
     if inventory.has_ledgers().await? {
-        for path in inventory.ledger_roots() {
-            copy_node(inventory, sink, &path).await?;
-        }
+        let root = &inventory.settings().ledgers_root;
+        sink.copy_node(inventory.stores(), root).await?;
+        sink.copy_node(inventory.stores(), &format!("{root}/LAYOUT")).await?;
     }
     for path in
         ["/admin/policies", "/admin/partitioned-topics", "/managed-ledgers", "/namespace", "/loadbalance/extension"]
     {
-        copy_node(inventory, sink, path).await?;
+        sink.copy_node(inventory.stores(), path).await?;
     }
     for shard in inventory.shards(scope).await? {
         sink.totals.shards += 1;
@@ -50,16 +50,9 @@ async fn write_all(inventory: &PulsarInventory, scope: &Scope, sink: &mut Sink, 
     sink.line(root, json!({"end": lines}))
 }
 
-async fn copy_node(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<bool> {
-    match inventory.stores().zookeeper(path)?.get_full(path).await? {
-        Some((value, stat)) => sink.line(node(path, &value, &stat), json!({})).map(|()| true),
-        None => Ok(false),
-    }
-}
-
 async fn copy_children(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<()> {
     for name in inventory.stores().children(path).await?.unwrap_or_default() {
-        copy_node(inventory, sink, &format!("{path}/{name}")).await?;
+        sink.copy_node(inventory.stores(), &format!("{path}/{name}")).await?;
     }
     Ok(())
 }
@@ -73,14 +66,14 @@ async fn write_namespace(
     let root = format!("/managed-ledgers/{shard}/persistent");
     let paths = inventory.managed_ledgers(shard).await?;
     if filter.whole_namespaces() {
-        copy_node(inventory, sink, &root).await?;
+        sink.copy_node(inventory.stores(), &root).await?;
     }
-    copy_node(inventory, sink, &format!("/admin/policies/{shard}")).await?;
-    copy_node(inventory, sink, &format!("/admin/local-policies/{shard}")).await?;
+    sink.copy_node(inventory.stores(), &format!("/admin/policies/{shard}")).await?;
+    sink.copy_node(inventory.stores(), &format!("/admin/local-policies/{shard}")).await?;
     // The locks are read before the ledger lists that they are compared with. If a bundle is acquired in between, its
     // topics appear left over instead of loaded; revalidation corrects that.
     let locks = format!("/namespace/{shard}");
-    copy_node(inventory, sink, &locks).await?;
+    sink.copy_node(inventory.stores(), &locks).await?;
     copy_children(inventory, sink, &locks).await?;
     for kind in ["global", "local"] {
         copy_children(inventory, sink, &format!("/admin/topic-policies/{kind}/{shard}/persistent")).await?;
@@ -100,7 +93,7 @@ async fn read_topic(inventory: &PulsarInventory, path: &str) -> Result<Vec<serde
     let Some((value, stat)) = inventory.zk().get_full(&full).await? else { return Ok(Vec::new()) };
     let mut lines = Vec::new();
     if let Some(info) = managed_ledger_info(&value).ok().and_then(|list| list.ledgers.last().cloned())
-        && let Some(path) = inventory.ledger_node(info.id).await?
+        && let Ok(path) = inventory.ledger_path(info.id).await?
         && let Some((value, stat)) = inventory.stores().zookeeper(&path)?.get_full(&path).await?
     {
         lines.push(node(&path, &value, &stat));
@@ -148,8 +141,11 @@ async fn write_topics(
         let all: Vec<(&String, Vec<serde_json::Value>)> = stream::iter(read).buffered(window).try_collect().await?;
         for (base, lines) in all {
             if base != last_base && partitioned.binary_search_by(|name| name.as_str().cmp(&base[1..])).is_ok() {
-                copy_node(inventory, sink, &format!("/admin/partitioned-topics/{shard}/persistent/{}", &base[1..]))
-                    .await?;
+                sink.copy_node(
+                    inventory.stores(),
+                    &format!("/admin/partitioned-topics/{shard}/persistent/{}", &base[1..]),
+                )
+                .await?;
             }
             last_base = base;
             sink.totals.topics += u64::from(!lines.is_empty());

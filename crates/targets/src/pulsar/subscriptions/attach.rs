@@ -12,9 +12,9 @@ use crate::outgoing::{self, Checked, PulsarCommand};
 use crate::pulsar::backlog::{LedgerSequence, Place};
 use crate::pulsar::binary::wire_error;
 use crate::pulsar::inventory::CursorNode;
-use crate::pulsar::text::counted;
 use crate::pulsar::trim::Visit;
 use crate::pulsar::wire::{Attach, Attachment, Disturbance, ServerError, WireError};
+use crate::text::counted;
 use trimtab_target_api::internal::{ServerTime, response_timeout};
 use trimtab_target_api::{Class, Permit, TargetError};
 

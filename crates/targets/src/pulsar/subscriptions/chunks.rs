@@ -8,10 +8,9 @@
 
 use trimtab_events::Position;
 
+use super::Subscriptions;
 use super::attach::{Attached, StepResult};
 use super::types::{Skip, Subscriber};
-use super::{Subscriptions, TargetError};
-use crate::pulsar::admin::topics::Chunk;
 
 /// Maximum number of entries to read when searching for a first chunk.
 const MAX_LOOK_BACK: usize = 200;
@@ -43,7 +42,8 @@ impl Subscriptions {
                     return Err(Skip::NoSuchEntry(why).into());
                 }
                 let before = ledgers.before(at);
-                let first = self.read_chunk(subscriber, at).await?.is_some_and(|c| c.uuid == message && c.id == 0);
+                let first =
+                    self.admin.read_chunk(&subscriber.topic, at).await?.is_some_and(|c| c.uuid == message && c.id == 0);
                 match before {
                     Some(before) if first => break before,
                     Some(before) => at = before,
@@ -65,18 +65,14 @@ impl Subscriptions {
         attached: &Attached<'_>,
         end: Position,
     ) -> StepResult<Option<String>> {
-        if let Some(chunk) = self.read_chunk(subscriber, end).await? {
+        if let Some(chunk) = self.admin.read_chunk(&subscriber.topic, end).await? {
             return Ok((chunk.id + 1 < chunk.total).then_some(chunk.uuid));
         }
         let next =
             attached.ledgers.sequence().after(end).filter(|next| attached.state.last.is_some_and(|last| *next <= last));
         let Some(next) = next else { return Ok(None) };
-        let chunk = self.read_chunk(subscriber, next).await?;
+        let chunk = self.admin.read_chunk(&subscriber.topic, next).await?;
         Ok(chunk.filter(|chunk| chunk.id > 0).map(|chunk| chunk.uuid))
-    }
-
-    async fn read_chunk(&self, subscriber: &Subscriber, entry: Position) -> Result<Option<Chunk>, TargetError> {
-        self.admin.read_chunk(&subscriber.topic, entry).await
     }
 }
 

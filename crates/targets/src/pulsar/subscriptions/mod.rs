@@ -257,16 +257,8 @@ impl Subscriptions {
             // Repeat the trim: it uses the stored position, which lags behind the one that the broker reports.
             (Ok(_), Trim::These(ledgers)) if !ledgers.is_empty() => {
                 let retry = trim::Retry::after_cursor_change(subscriber.loaded);
-                let left = trim::trim_and_wait(
-                    &self.admin,
-                    &self.source,
-                    &self.options.times,
-                    topic,
-                    ledgers,
-                    retry,
-                    &mut visit,
-                )
-                .await;
+                let Subscriptions { admin, source, options, .. } = self;
+                let left = trim::trim_and_wait(admin, source, &options.times, topic, ledgers, retry, &mut visit).await;
                 left.map(|left| left.is_empty())
             }
             (Ok(_), Trim::Whatever) => self.admin.trim(topic, visit.permit).await.map(|()| true),
@@ -418,10 +410,12 @@ async fn restore_holes(attached: &mut Attached<'_>, ledgers: &LedgerSequence<'_>
         }
     }
     for batch in entries.chunks(ACK_BATCH) {
-        let sent = attached.send(PulsarCommand::AcknowledgeEach(batch)).await.map_err(|e| e.to_string());
-        if let Err(e) = sent.and_then(|answer| answer.map_err(|e| e.to_string())) {
-            return Some(format!("entries that had been acknowledged individually may be delivered again: {e}"));
-        }
+        let why = match attached.send(PulsarCommand::AcknowledgeEach(batch)).await {
+            Ok(Ok(())) => continue,
+            Ok(Err(e)) => e.to_string(),
+            Err(e) => e.to_string(),
+        };
+        return Some(format!("entries that had been acknowledged individually may be delivered again: {why}"));
     }
     None
 }

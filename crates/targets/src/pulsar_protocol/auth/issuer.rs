@@ -77,26 +77,18 @@ impl Discovery {
     }
 }
 
-pub(super) struct Issuer {
-    options: OAuth2Options,
-}
-
-impl Issuer {
-    pub(super) fn new(options: OAuth2Options) -> Issuer {
-        Issuer { options }
-    }
-
+impl OAuth2Options {
     /// Returns a token and its lifetime. The key file and the discovery document are read again, since both can change.
     pub(super) async fn request_token(&self, tls_only: bool) -> Result<(String, Option<Duration>)> {
         let key = self.read_key().await?;
-        let issuer = self.options.issuer_url.as_ref().or(key.issuer_url.as_ref()).and_then(|url| Url::parse(url).ok());
+        let issuer = self.issuer_url.as_ref().or(key.issuer_url.as_ref()).and_then(|url| Url::parse(url).ok());
         let issuer = issuer.filter(|url| matches!(url.scheme(), "http" | "https") && url.password().is_none());
         let issuer = issuer.ok_or_else(|| {
             let why = "the issuer URL is missing or invalid; set pulsar.oauth2.issuer_url to https://host/path";
             TargetError::new(Class::Refused, "requesting an OAuth2 token", why)
         })?;
         check_transport(&issuer, &issuer, tls_only)?;
-        let http = self.options.certificates.http_client().map_err(|why| failure(Class::Refused, &issuer, why))?;
+        let http = self.certificates.http_client().map_err(|why| failure(Class::Refused, &issuer, why))?;
         let http = if is_loopback(&issuer) { http.no_proxy() } else { http };
         let http =
             http.timeout(response_timeout(TIMEOUT)).build().map_err(|e| failure(Class::Refused, &issuer, chain(&e)))?;
@@ -106,7 +98,7 @@ impl Issuer {
     }
 
     async fn read_key(&self) -> Result<Key> {
-        let key = &self.options.key;
+        let key = &self.key;
         let unusable = |why: String| TargetError::new(Class::Refused, format!("reading the OAuth2 key {key}"), why);
         let text = key.read().await.map_err(|e| unusable(e.to_string()))?;
         // The parser's own message can quote the secret.
@@ -120,8 +112,8 @@ impl Issuer {
             .set_client_secret(ClientSecret::new(key.client_secret.clone()))
             .set_auth_type(discovery.auth_type())
             .set_token_uri(TokenUrl::from_url(discovery.token_endpoint.clone()));
-        let mut request = client.exchange_client_credentials().add_scopes(self.options.scope.clone().map(Scope::new));
-        if let Some(audience) = &self.options.audience {
+        let mut request = client.exchange_client_credentials().add_scopes(self.scope.clone().map(Scope::new));
+        if let Some(audience) = &self.audience {
             request = request.add_extra_param("audience", audience);
         }
         let (class, why) = match request.request_async(&move |request| send(http.clone(), request)).await {
@@ -129,7 +121,7 @@ impl Issuer {
             Err(RequestTokenError::Request(e)) => (Class::Transient, chain(&e)),
             Err(RequestTokenError::ServerResponse(e)) => {
                 let reason = one_line(&redact(&e.to_string(), &key.client_secret));
-                (Class::Refused, format!("{reason}; check the key {}, the audience and the scope", self.options.key))
+                (Class::Refused, format!("{reason}; check the key {}, the audience and the scope", self.key))
             }
             // These errors can contain the response body, and with it a token.
             Err(_) => (Class::Refused, "the response is not an OAuth2 token; check the issuer URL and the key".into()),

@@ -6,7 +6,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::issuer::Issuer;
+use super::issuer::OAuth2Options;
 use trimtab_target_api::{Result, TargetError};
 
 /// The pause after a failed request, and between two requests caused by rejected tokens.
@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 
 pub(super) struct TokenCache {
-    issuer: Issuer,
+    issuer: OAuth2Options,
     /// Locked during a request, so that concurrent callers share its result.
     state: Mutex<State>,
 }
@@ -34,7 +34,7 @@ struct Token {
 }
 
 impl TokenCache {
-    pub(super) fn new(issuer: Issuer) -> TokenCache {
+    pub(super) fn new(issuer: OAuth2Options) -> TokenCache {
         TokenCache { issuer, state: Mutex::default() }
     }
 

@@ -65,10 +65,10 @@ impl Refusal {
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // A broker's text can hold a stack trace.
-        let says = one_line(&self.says);
+        let message = one_line(&self.says);
         match self.error() {
-            Some(error) => write!(f, "{error:?}: {says}"),
-            None => write!(f, "error {}: {says}", self.code),
+            Some(error) => write!(f, "{error:?}: {message}"),
+            None => write!(f, "error {}: {message}", self.code),
         }
     }
 }

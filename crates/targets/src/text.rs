@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// A count with its noun: "1 ledger", "2 ledgers".
-pub(super) fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub(crate) fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let suffix = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{suffix}")
 }
