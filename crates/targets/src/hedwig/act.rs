@@ -164,29 +164,6 @@ pub struct Visit {
     pub notes: Vec<String>,
 }
 
-/// Whether the hub has deleted the ledgers that a move released.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Collection {
-    /// All of them are deleted.
-    Collected,
-    /// Some remain, and the hub's periodic collection may not have run yet.
-    Pending,
-    /// Some remain after two collection intervals. Another subscriber holds them, or the hub has lost track of them and
-    /// needs a restart. Consuming again does not help.
-    NotCollected,
-}
-
-/// Checks whether the `expected` ledgers were deleted. `since` is the time since their release, and `interval` is the
-/// hubs' `messages_consumed_thread_run_interval`.
-pub fn collection(now: &Ledgers, expected: &[i64], since: Duration, interval: Duration) -> Collection {
-    let left = now.ranges.iter().any(|range| expected.contains(&range.ledger));
-    match (left, since > interval * 2) {
-        (false, _) => Collection::Collected,
-        (true, false) => Collection::Pending,
-        (true, true) => Collection::NotCollected,
-    }
-}
-
 /// A hub accepted the attach and then delivered nothing, although the metadata shows a backlog.
 ///
 /// A hub does not mark the end of a backlog, and retries a failed read from a bookie without telling the client. A

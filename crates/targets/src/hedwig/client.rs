@@ -29,7 +29,7 @@ use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// One redirect is normal, and two occur while a topic moves.
-pub(super) const MAX_REDIRECTS: usize = 3;
+pub(crate) const MAX_REDIRECTS: usize = 3;
 /// How long pending frames are checked for a lost attachment before the irreversible write. The limit is needed because
 /// a hub may deliver indefinitely. Later events are handled while waiting for the close response.
 const DRAIN_LIMIT: Duration = Duration::from_millis(20);
@@ -259,35 +259,8 @@ impl HubClient {
         &self.options
     }
 
-    /// Attaches to an existing subscriber without following redirects. If the topic has just moved, its online
-    /// subscribers may not have reconnected yet.
-    ///
-    /// # Errors
-    /// As [`HubClient::attach`], and if the hub does not own the topic.
-    pub async fn attach_at_owner(
-        &self,
-        owner: &HubAddress,
-        topic: &str,
-        subscriber: &str,
-    ) -> std::result::Result<Attached, AttachError> {
-        self.attach_with_redirects(owner, topic, subscriber, 0, Checked::No).await
-    }
-
-    /// Attaches to an existing subscriber, following redirects from `first` to the topic's owner.
-    ///
-    /// # Errors
-    /// If the subscriber is online or does not exist, or no hub accepts the request. After a timeout, the subscriber
-    /// may stay attached until the hub notices the closed connection.
-    pub async fn attach(
-        &self,
-        first: &HubAddress,
-        topic: &str,
-        subscriber: &str,
-    ) -> std::result::Result<Attached, AttachError> {
-        self.attach_with_redirects(first, topic, subscriber, MAX_REDIRECTS, Checked::No).await
-    }
-
-    pub(super) async fn attach_with_redirects(
+    /// Attaches to an existing subscriber, following at most `redirects` redirects from `first`.
+    pub(crate) async fn attach_with_redirects(
         &self,
         first: &HubAddress,
         topic: &str,
@@ -509,11 +482,7 @@ impl Attached {
     }
 
     /// Consumes up to and including `to` and closes the subscription in one write, then waits for the close response.
-    pub async fn consume_and_close(self, to: &MessageId) -> ConsumeResult {
-        self.consume_checked(to, Checked::No).await
-    }
-
-    pub(super) async fn consume_checked(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
+    pub(crate) async fn consume_checked(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
         if let Err(why) = self.drain().await {
             return ConsumeResult::Lost(why.to_string());
         }

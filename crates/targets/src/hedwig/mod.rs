@@ -17,8 +17,8 @@ pub mod wire;
 pub mod znodes;
 
 #[allow(deprecated, reason = "released name")]
-pub use crate::compat::hedwig::{Ending, First, Hubs};
-pub use act::{ActOptions, Collection, HedwigAct, Move, Outcome, Visit, collection};
+pub use crate::compat::hedwig::{Collection, Ending, First, Hubs, collection};
+pub use act::{ActOptions, HedwigAct, Move, Outcome, Visit};
 pub use client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient, HubOptions};
 pub use inventory::{HedwigInventory, Release};
 pub use scope::check_scope;
