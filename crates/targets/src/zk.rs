@@ -2,10 +2,11 @@
 //! are in `zk_writes.rs`.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use trimtab_events::Seen;
 use zookeeper_client as zk;
@@ -143,7 +144,7 @@ struct PendingReads {
 pub struct Zk {
     connection: Connection,
     pub(crate) options: ZkOptions,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
     sessions: Vec<Session>,
     next: AtomicUsize,
     reads: PendingReads,
@@ -191,25 +192,16 @@ impl Zk {
     ///
     /// # Errors
     /// If no server answers in time, or the credentials are rejected.
-    pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Result<Zk> {
-        let this = Zk::disconnected(connection, options, pace);
+    pub async fn connect(connection: Connection, options: ZkOptions, limiter: Arc<RateLimiter>) -> Result<Zk> {
+        let this = Zk::disconnected(connection, options, limiter);
         this.session(0).await?;
         Ok(this)
     }
 
-    fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Zk {
+    fn disconnected(connection: Connection, options: ZkOptions, limiter: Arc<RateLimiter>) -> Zk {
         let sessions = (0..options.sessions.max(1)).map(|_| Session::default()).collect();
-        let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
-        Zk {
-            connection,
-            options,
-            pace,
-            sessions,
-            next,
-            reads: PendingReads::default(),
-            committed: Mutex::default(),
-            opened,
-        }
+        let (next, reads, committed, opened) = Default::default();
+        Zk { connection, options, limiter, sessions, next, reads, committed, opened }
     }
 
     /// The useful number of concurrent requests over all sessions.
@@ -219,7 +211,7 @@ impl Zk {
 
     /// The rate limiter that all requests pass through.
     pub fn pace(&self) -> &Arc<RateLimiter> {
-        &self.pace
+        &self.limiter
     }
 
     /// Lets concurrent callers catch up, so that they share the reads that follow. Waits only while their requests use up
@@ -227,16 +219,16 @@ impl Zk {
     pub(crate) async fn gather(&self) {
         const POLL_INTERVAL: Duration = Duration::from_millis(20);
         const MAX_POLLS: usize = 25;
-        let pace = self.pace.clone();
+        let limiter = self.limiter.clone();
         let wait = async move {
-            let mut is_busy = pace.has_waiters();
+            let mut is_busy = limiter.has_waiters();
             for _ in 0..MAX_POLLS {
-                let before = pace.started();
+                let before = limiter.started();
                 if !is_busy {
                     break;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
-                is_busy = pace.started() > before;
+                is_busy = limiter.started() > before;
             }
         };
         self.reads.gathering.share((), wait, async {}).await;
@@ -256,7 +248,7 @@ impl Zk {
         if let Some(digest) = &self.connection.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
-        connector = self.apply_security(connector).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
+        connector = self.apply_security(connector, &what())?;
         let connecting = async {
             if self.connection.tls.is_some() {
                 #[cfg(feature = "zk-tls")]
@@ -294,13 +286,14 @@ impl Zk {
         not(any(feature = "zk-tls", feature = "zk-sasl")),
         expect(unused_mut, reason = "set by the features only")
     )]
-    fn apply_security(&self, mut connector: zk::Connector) -> std::result::Result<zk::Connector, String> {
+    fn apply_security(&self, mut connector: zk::Connector, what: &str) -> Result<zk::Connector> {
+        let invalid = |why: &str| TargetError::new(Class::Invalid, what, why);
         if let Some(_tls) = &self.connection.tls {
             #[cfg(not(feature = "zk-tls"))]
-            return Err("this build has no TLS for ZooKeeper; build it with the feature zk-tls".to_owned());
+            return Err(invalid("this build has no TLS for ZooKeeper; build it with the feature zk-tls"));
             #[cfg(feature = "zk-tls")]
             {
-                let pem = |what: &str, e: zk::Error| format!("{what} cannot be used: {e}");
+                let pem = |what: &str, e: zk::Error| invalid(&format!("{what} cannot be used: {e}"));
                 let options = zk::TlsOptions::new().with_pem_ca(&_tls.ca);
                 let mut options = options.map_err(|e| pem("the certificate authority", e))?;
                 if let Some((cert, key)) = &_tls.identity {
@@ -312,7 +305,7 @@ impl Zk {
         }
         if let Some((_user, _password)) = &self.connection.sasl {
             #[cfg(not(feature = "zk-sasl"))]
-            return Err("this build has no SASL for ZooKeeper; build it with the feature zk-sasl".to_owned());
+            return Err(invalid("this build has no SASL for ZooKeeper; build it with the feature zk-sasl"));
             #[cfg(feature = "zk-sasl")]
             {
                 connector = connector.with_sasl(zk::SaslOptions::digest_md5(_user.clone(), _password.clone()));
@@ -337,7 +330,7 @@ impl Zk {
     pub(crate) async fn session(&self, index: usize) -> Result<zk::Client> {
         let slot = &self.sessions[index % self.sessions.len()];
         let requested = Instant::now();
-        let failure = || slot.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = &slot.failure;
         if let Some(client) = slot.client.read().await.as_ref().filter(|client| !client.state().is_terminated()) {
             return Ok(client.clone());
         }
@@ -346,10 +339,10 @@ impl Zk {
             return Ok(client.clone());
         }
         // Otherwise each queued request would wait for a connection timeout of its own, one after another.
-        if let Some((_, error)) = failure().as_ref().filter(|(failed, _)| *failed > requested) {
+        if let Some((_, error)) = failure.lock().as_ref().filter(|(failed, _)| *failed > requested) {
             return Err(error.clone());
         }
-        let client = self.open().await.inspect_err(|e| *failure() = Some((Instant::now(), e.clone())))?;
+        let client = self.open().await.inspect_err(|e| *failure.lock() = Some((Instant::now(), e.clone())))?;
         self.opened.fetch_add(1, Ordering::Relaxed);
         *slot = Some(client.clone());
         Ok(client)
@@ -366,7 +359,7 @@ impl Zk {
     {
         let call = &call;
         let attempt = |client| async move {
-            self.pace.acquire().await;
+            self.limiter.acquire().await;
             tokio::time::timeout(self.options.request_timeout, call(client)).await.ok()
         };
         self.run_attempts(what, path, attempt).await
@@ -386,10 +379,10 @@ impl Zk {
         F: Future<Output = std::result::Result<T, zk::Error>> + Send + 'static,
     {
         let attempt = |client| {
-            let (pace, timeout) = (self.pace.clone(), self.options.request_timeout);
+            let (limiter, timeout) = (self.limiter.clone(), self.options.request_timeout);
             let call = call(client, path.to_owned());
             let read = async move { tokio::time::timeout(timeout, call).await.ok() };
-            reads.share(path.to_owned(), async move { pace.acquire_many(count).await }, read)
+            reads.share(path.to_owned(), async move { limiter.acquire_many(count).await }, read)
         };
         self.run_attempts(what, path, attempt).await
     }
@@ -495,13 +488,13 @@ impl Zk {
 
     fn record_stat(&self, stat: &zk::Stat) -> Stat {
         let zxid = stat.czxid.max(stat.mzxid).max(stat.pzxid);
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).record(Instant::now(), zxid);
+        self.committed.lock().record(Instant::now(), zxid);
         convert_stat(stat)
     }
 
     /// Whether a transaction is known to have been committed at least `age` ago. False if that was not observed.
     pub(crate) fn committed_before(&self, zxid: i64, age: Duration) -> bool {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).committed_before(Instant::now(), zxid, age)
+        self.committed.lock().committed_before(Instant::now(), zxid, age)
     }
 
     /// The number of sessions opened so far. It changes when a lost session is replaced.
@@ -516,7 +509,7 @@ impl Zk {
             let mut expired = false;
             loop {
                 let client = self.session(index).await?;
-                self.pace.acquire().await;
+                self.limiter.acquire().await;
                 match tokio::time::timeout(self.options.request_timeout, client.sync("/")).await {
                     // A session that expired while idle is reopened once.
                     Ok(Err(zk::Error::SessionExpired)) if !expired => expired = true,

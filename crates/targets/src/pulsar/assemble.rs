@@ -11,10 +11,10 @@ use trimtab_events::{
 
 use super::admin::topics::BrokerCursor;
 use super::inventory::CursorNode;
-use super::metadata;
 use super::names::{self, SegmentName, TopicName};
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::bookkeeper::{LedgerState, ledger_metadata};
+use crate::managed_ledger;
 use crate::zk::Stat;
 
 /// Broker settings that are not in the metadata store. The defaults are Pulsar's.
@@ -63,6 +63,17 @@ pub(crate) struct Namespace {
     pub(crate) scalable: BTreeSet<String>,
 }
 
+/// Why a topic's bundle is unknown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoBundle {
+    #[error("the topic's hash is in none of the namespace's bundles")]
+    Outside,
+    #[error("the namespace has no bundles")]
+    Absent,
+    #[error("{0}")]
+    Unknown(String),
+}
+
 impl Namespace {
     /// A namespace of which nothing has been read.
     pub(crate) fn unread() -> Namespace {
@@ -88,12 +99,11 @@ impl Namespace {
     }
 
     /// The node name of a topic's bundle.
-    pub(crate) fn bundle(&self, name: &TopicName) -> Result<String, String> {
+    pub(crate) fn bundle(&self, name: &TopicName) -> Result<String, NoBundle> {
         match &self.boundaries {
-            Evidence::Present(bounds) => policies::bundle_of(bounds, name.bundle_hash())
-                .ok_or_else(|| "the topic's hash is in none of the namespace's bundles".to_owned()),
-            Evidence::Absent => Err("the namespace has no bundles".to_owned()),
-            Evidence::Unknown(why) => Err(why.clone()),
+            Evidence::Present(bounds) => policies::bundle_of(bounds, name.bundle_hash()).ok_or(NoBundle::Outside),
+            Evidence::Absent => Err(NoBundle::Absent),
+            Evidence::Unknown(why) => Err(NoBundle::Unknown(why.clone())),
         }
     }
 }
@@ -106,7 +116,7 @@ pub(crate) fn topic(
     namespace: &Namespace,
     settings: &Settings,
 ) -> LedgerCandidate {
-    let list = metadata::managed_ledger_info(value);
+    let list = managed_ledger::managed_ledger_info(value);
     let (terminated, shadow) = list.as_ref().map_or((false, false), |list| (list.terminated, list.shadow));
     let partition = match name.partition {
         Some(index) => Partition::Of { index, count: Evidence::not_read() },
@@ -183,7 +193,7 @@ pub(crate) fn split_zxid(local_policies: &Stat) -> Option<i64> {
 /// Builds a cursor from the value of its node.
 pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Settings) -> Cursor {
     let name = names::decode(encoded).unwrap_or_else(|| encoded.to_owned());
-    match metadata::cursor_info(value) {
+    match managed_ledger::cursor_info(value) {
         Ok(info) => cursor_of_node(name, &CursorNode { seen: stat.seen(), info }, settings),
         Err(e) => {
             let (kind, modified_ms) = (cursor_kind(&name, settings), stat.modified_ms);
@@ -219,7 +229,7 @@ pub(super) fn apply_broker_cursors(topic: &mut LedgerCandidate, reported: &HashM
     for cursor in cursors.iter_mut().filter(|cursor| cursor.kind == CursorKind::Subscription) {
         let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
         if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
-            let digest = metadata::digest_of(reported.mark_delete, &reported.holes);
+            let digest = managed_ledger::digest_of(reported.mark_delete, &reported.holes);
             let delayed = Delayed::parse(&detail.progress);
             detail.progress = delayed.progress(format_args!("{:x}.{digest}", detail.seen.created_zxid));
         }

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use trimtab_events::internal::v1::Gap;
 use trimtab_events::{LastLedger, LedgerInfo};
 
-use super::metadata::cursor_info;
 use super::policies::{TopicLevel, TopicPolicies};
+use crate::managed_ledger::cursor_info;
 
 pub(super) const COMPACTION_CURSOR: &str = "__compaction";
 
 /// The contents of one partition. The maximum over all partitions describes the namespace.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Contents {
+    #[default]
     Empty,
     /// Empty except for an open ledger, whose length only its broker knows.
     Open,

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use reqwest::{Method, StatusCode, Url};
 
-use super::reason::reason_of;
 use super::{Admin, Answer, Answered, Unanswered, Verb, endpoint};
+use crate::http_error::reason_of;
 use crate::outgoing::Checked;
 use crate::pulsar::auth::plaintext_refusal;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -82,10 +82,7 @@ impl Admin {
 
     /// The Pulsar version of one broker. Any authenticated role may read it.
     pub(in crate::pulsar) async fn version(&self, url: &str) -> Result<String> {
-        let what = format!("reading the version of {url}");
-        let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, &what, e))?;
-        let answer = self.call_from(&base, &Verb::GET, VERSION, &what, Checked::No).await.map_err(|e| e.error)?;
-        self.check_status(&answer, &what)?;
+        let answer = self.get_from(url, VERSION, &format!("reading the version of {url}")).await?;
         Ok(String::from_utf8_lossy(&answer.body).trim().trim_matches('"').chars().take(60).collect())
     }
 }
