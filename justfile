@@ -28,8 +28,8 @@ schemas:
     cargo run --locked -p trimtab -- schemas schemas
 
 # Runs a seeded Pulsar cluster until Ctrl-D.
-mess:
-    cargo run --locked -p trimtab-tests --bin rig -- mess
+seeded:
+    cargo run --locked -p trimtab-tests --bin rig -- seeded
 
 # ZooKeeper over TLS. Not part of CI: the client's TLS brings a second cryptographic library, which takes minutes to build.
 zk-tls:

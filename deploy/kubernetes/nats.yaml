@@ -2,7 +2,7 @@
 #
 #   kubectl -n trimtab create configmap nats-config --from-file=deploy/nats
 #
-# Its volume has the stored protections. Back them up with `trimtab protect --export` (docs/protections.md).
+# Its volume has the stored protections. Back them up with `trimtab protect --export` (docs/safety.md).
 #
 # In production, run three servers from the NATS Helm chart with the same two files, and set replicas = 3 in trimtab's
 # configuration.

@@ -33,7 +33,7 @@ use crate::pulsar::four_letter_command;
 
 const POM: &str = include_str!("java/hedwig/pom.xml");
 const SOURCES: [(&str, &str); 2] = [
-    ("HedwigHands.java", include_str!("java/hedwig/HedwigHands.java")),
+    ("HedwigDriver.java", include_str!("java/hedwig/HedwigDriver.java")),
     ("NothingFilter.java", include_str!("java/hedwig/NothingFilter.java")),
 ];
 
@@ -424,7 +424,7 @@ impl HedwigRig {
     /// Starts a client process whose default hub is `part`.
     pub fn client_at(&self, part: Part) -> Result<HedwigClient> {
         let args = [self.hub(part), self.zk()];
-        Ok(HedwigClient(JavaClient::start(&self.java(&format!("client-{}", part.name()), 128, "HedwigHands", &args))?))
+        Ok(HedwigClient(JavaClient::start(&self.java(&format!("client-{}", part.name()), 128, "HedwigDriver", &args))?))
     }
 
     /// ZooKeeper's last transaction id. If it is unchanged, nothing was written.
@@ -442,7 +442,7 @@ impl HedwigRig {
     }
 }
 
-/// A process that runs Hedwig's own client. `java/hedwig/HedwigHands.java` describes its commands.
+/// A process that runs Hedwig's own client. `java/hedwig/HedwigDriver.java` describes its commands.
 #[derive(Debug)]
 pub struct HedwigClient(JavaClient);
 

@@ -1,6 +1,6 @@
 //! Starts a rig for manual inspection and stops it when stdin closes, or installs what the rigs need.
 //!
-//! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|stock|twins|hedwig|nats|install`
+//! `cargo run -p trimtab-tests --bin rig -- pulsar|seeded|stock|twins|hedwig|nats|install`
 
 use anyhow::{Result, bail};
 use trimtab_tests::cache;
@@ -15,7 +15,7 @@ fn main() -> Result<()> {
     let command = std::env::args().nth(1).unwrap_or_default();
     match command.as_str() {
         "pulsar" => show_pulsar(&PulsarRig::builder().start()?),
-        "mess" => {
+        "seeded" => {
             let cluster = SeededCluster::start()?;
             println!("MADE_MS={}", cluster.made_ms);
             show_pulsar(&cluster.rig)
@@ -34,7 +34,7 @@ fn main() -> Result<()> {
             wait_for_eof()
         }
         "install" => install(),
-        _ => bail!("usage: rig pulsar|mess|stock|twins|hedwig|nats|install"),
+        _ => bail!("usage: rig pulsar|seeded|stock|twins|hedwig|nats|install"),
     }
 }
 

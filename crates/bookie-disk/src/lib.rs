@@ -17,6 +17,7 @@ mod cookie;
 mod directory;
 mod entry_log;
 mod error;
+mod estimate;
 mod forecast;
 mod ledger_sizes;
 mod listing;

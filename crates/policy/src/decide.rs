@@ -4,6 +4,7 @@ mod unknown_last;
 
 use std::borrow::Cow;
 
+use trimtab_events::internal::count;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
     Cursor, Decision, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded, Policies,
@@ -20,7 +21,7 @@ use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, Ruled, below_min_reclaim, cursors_of, keep, report, skip, unknown};
 use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
-use crate::wording::{NOTHING_DUE, count};
+use crate::wording::NOTHING_DUE;
 
 /// The results of the rules, from which the decision is built.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! Finds what holds the data of topics that trimtab does not trim: loaded topics, system topics and segments.
 
+use trimtab_events::internal::count;
 use trimtab_events::internal::load::Acknowledgements;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
@@ -10,7 +11,7 @@ use crate::rules::cursors;
 use crate::rules::exclude::{Ruled, reason};
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT};
-use crate::wording::{NOTHING_DUE, count};
+use crate::wording::NOTHING_DUE;
 
 /// Whether this is a segment of a scalable topic (Pulsar 5).
 pub(crate) fn is_segment(topic: &LedgerCandidate) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::CURSOR_LEDGER;
+use trimtab_events::internal::{CURSOR_LEDGER, count};
 use trimtab_events::{
     Decision, DeleteOrphan, Evidence, GuardKind, LedgerContent, LedgerOwner, LedgerStage, Marks, OrphanCandidate,
     Reason, ReferenceKind, TopicClass, Verdict,
@@ -13,7 +13,6 @@ use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
 use crate::rules::exclude::{Ruled, UNKNOWN, keep, reason, report, skip};
-use crate::wording::count;
 
 /// Decides what to do with one ledger: [`Verdict::DeleteOrphan`], `Keep`, `Skip` (a fact is unknown) or `Report`.
 /// Deterministic.

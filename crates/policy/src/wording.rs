@@ -4,18 +4,10 @@
 //! is also printed alone, so it must make sense without the code. Text that several systems share must not use the
 //! terms of one, such as topic or subscriber. Reason text is not part of any id.
 
-use std::fmt::Display;
-
 pub(crate) const NOTHING_DUE: &str = "no ledger is past the time or size limit";
 
 pub(crate) const OTHERS_IN_GRACE: &str =
     "nothing is freed until other stale backlogs are released too, and those are still in their grace period";
-
-/// Formats `1 ledger` or `2 ledgers`.
-pub(crate) fn count(number: impl Display, noun: &str) -> String {
-    let number = number.to_string();
-    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
-}
 
 /// Describes the `trimtab.keep` label of a JetStream stream or consumer.
 pub(crate) fn keep_label(resource: &str, value: &str) -> String {

@@ -1,5 +1,7 @@
 //! Deprecated names of renamed public items. Each module re-exports its own at the released path.
 
+pub(crate) mod system;
+
 use std::fs::File;
 use std::path::Path;
 

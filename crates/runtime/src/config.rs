@@ -5,56 +5,16 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use trimtab_events::internal::input::Input;
-use trimtab_events::names::Naming;
 
 pub use crate::compat::redact;
+
+#[allow(clippy::disallowed_types, reason = "released name")]
+pub use crate::compat::system::System;
 
 /// The configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid configuration: {0}")]
 pub struct ConfigError(pub String);
-
-/// A target system.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum System {
-    /// Pulsar.
-    #[default]
-    Pulsar,
-    /// Hedwig.
-    Hedwig,
-    /// The unreferenced BookKeeper ledgers of a Pulsar cluster.
-    Bookkeeper,
-    /// NATS JetStream.
-    #[serde(rename = "jetstream")]
-    JetStream,
-}
-
-impl System {
-    /// Whether a resource name can belong to this system. Pulsar names also select the ledgers of an orphan scan.
-    pub fn accepts_name(self, name: &str) -> bool {
-        System::of_subject(name).is_none_or(|own| own == self || (own, self) == (System::Pulsar, System::Bookkeeper))
-    }
-
-    /// How the system names its resources.
-    pub fn naming(self) -> Naming {
-        match self {
-            System::Pulsar | System::Bookkeeper => Naming::Pulsar,
-            System::Hedwig => Naming::Hedwig,
-            System::JetStream => Naming::JetStream,
-        }
-    }
-
-    /// The system that a canonical resource name belongs to.
-    pub fn of_subject(subject: &str) -> Option<System> {
-        match Naming::split(subject.trim()).0? {
-            Naming::Pulsar => Some(System::Pulsar),
-            Naming::Hedwig => Some(System::Hedwig),
-            Naming::JetStream => Some(System::JetStream),
-            _ => None,
-        }
-    }
-}
 
 /// The telemetry settings.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
 pub mod audit;
+pub mod systems;
 
 use crate::metrics::{Declaration, Kind};
 

@@ -18,16 +18,19 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use trimtab_bus::Role;
+use trimtab_events::internal::Message;
 use trimtab_events::{Body, Event};
+use trimtab_target_api::Class;
 use trimtab_target_api::internal::response_timeout;
 
 pub use self::consumer::run;
 pub use self::failure::Failure;
 pub use self::publisher::Publisher;
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Out, short};
 use crate::retry::Delays;
 use crate::timers;
+
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Out, short};
 
 /// The event handler of one role.
 pub trait Worker: Send + Sync + 'static {
@@ -57,6 +60,21 @@ pub trait Worker: Send + Sync + 'static {
         body: Body,
         publisher: &'a Publisher,
     ) -> BoxFuture<'a, Result<(), Failure>>;
+
+    /// [`Worker::handle`] for events of every version. Unsupported outside trimtab.
+    #[doc(hidden)]
+    fn handle_message<'a>(
+        &'a self,
+        event: &'a Event,
+        message: Message,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        let Message::V1(body) = message else {
+            let why = format!("the {} does not handle events of type {:?}", self.role().name(), event.kind);
+            return Box::pin(futures::future::err(Failure::new(Class::Invalid, why)));
+        };
+        self.handle(event, body, publisher)
+    }
 }
 
 /// The settings of [`run`].

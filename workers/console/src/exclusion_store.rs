@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
 use trimtab_state::internal::{ClusterTag, Owner, TargetCluster};
@@ -27,7 +26,7 @@ pub(crate) enum Choice {
 /// The choices for one cluster.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Entry {
-    system: System,
+    system: String,
     cluster: ClusterTag,
     excluded: Exclusions,
     /// Overrides the exclusions of unknown clusters, which must keep them.
@@ -38,17 +37,17 @@ struct Entry {
 #[derive(Clone)]
 pub(crate) struct ExclusionStore {
     file: PathBuf,
-    system: System,
+    system: String,
     cluster: TargetCluster,
     /// The tags that the cluster could neither confirm nor rule out.
     unchecked: Vec<ClusterTag>,
 }
 
 impl ExclusionStore {
-    pub(crate) fn new(directory: &Path, system: System, activity: &Activity) -> ExclusionStore {
+    pub(crate) fn new(directory: &Path, system: &'static Profile, activity: &Activity) -> ExclusionStore {
         ExclusionStore {
             file: directory.join("exclusions.json"),
-            system,
+            system: system.name.to_owned(),
             cluster: TargetCluster::of(activity),
             unchecked: Vec::new(),
         }
@@ -69,7 +68,7 @@ impl ExclusionStore {
         self.update(|entries| {
             let (before, unknown) = (self.applicable(entries), self.excluded_by(Owner::Unknown, entries));
             if entries.iter().all(|entry| self.owner_of(entry) != Owner::This) {
-                let mut own = Entry { system: self.system, ..Entry::default() };
+                let mut own = Entry { system: self.system.clone(), ..Entry::default() };
                 self.cluster.bind(&mut own.cluster);
                 entries.push(own);
             }

@@ -10,7 +10,6 @@ use axum::Router;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
@@ -20,16 +19,14 @@ use crate::exclusion_store::ExclusionStore;
 use crate::plan_store::PlanStore;
 use crate::planner::PlanOrigin;
 use crate::site::Site;
-use crate::{Console, ConsoleParts};
+use crate::{Console, ConsoleParts, GroupTarget};
 
-/// A target of a [`ConsoleGroup`].
-#[derive(Debug, Clone)]
-pub struct GroupTarget {
-    /// The target's name: letters, digits and `-`.
+/// A target of a [`ConsoleGroup`]. The fields are those of [`GroupTarget`].
+#[derive(Clone)]
+#[allow(missing_docs, reason = "see above")]
+pub struct MemberTarget {
     pub name: String,
-    /// The target's system.
-    pub system: System,
-    /// The name under which the target's protections are stored.
+    pub system: &'static Profile,
     pub cluster: String,
 }
 
@@ -58,7 +55,7 @@ pub struct ConsoleGroup {
 }
 
 pub(crate) struct Member {
-    pub(crate) target: GroupTarget,
+    pub(crate) target: MemberTarget,
     pub(crate) site: Arc<Site>,
     /// The target's console, or why it has none.
     pub(crate) joined: Mutex<Result<Arc<Joined>, Failure>>,
@@ -76,7 +73,11 @@ impl ConsoleGroup {
     /// # Errors
     /// When a name is invalid or repeated, or the directory cannot be used.
     pub fn start(parts: GroupParts) -> Result<Arc<ConsoleGroup>, Failure> {
-        let GroupParts { targets, folder: directory, audit, access, clock, stop } = parts;
+        ConsoleGroup::start_with(parts.targets.iter().cloned().map(Into::into).collect(), parts)
+    }
+
+    pub(crate) fn start_with(targets: Vec<MemberTarget>, parts: GroupParts) -> Result<Arc<ConsoleGroup>, Failure> {
+        let GroupParts { folder: directory, audit, access, clock, stop, .. } = parts;
         let names: Vec<String> = targets.iter().map(|target| target.name.clone()).collect();
         for (index, name) in names.iter().enumerate() {
             let is_valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -86,7 +87,7 @@ impl ConsoleGroup {
                 return Err(Failure::new(Class::Invalid, why));
             }
         }
-        let member = |target: GroupTarget| {
+        let member = |target: MemberTarget| {
             let site = Site::new(access.clone(), Some(&target.name), names.clone());
             let joined = Mutex::new(Err(Failure::new(Class::Transient, "the first connection attempt is in progress")));
             Arc::new(Member { target, site, joined })
@@ -121,7 +122,7 @@ impl ConsoleGroup {
         let member = self
             .member(&parts.target)
             .ok_or_else(|| Failure::new(Class::Invalid, format!("the console has no target {:?}", parts.target)))?;
-        let GroupTarget { name, system, cluster } = member.target.clone();
+        let MemberTarget { name, system, cluster } = member.target.clone();
         let exclusions = ExclusionStore::new(&self.directory, system, &parts.activity);
         let plans = PlanStore::open(&self.directory.join("targets").join(&name), exclusions)?;
         let filter = Some(TargetFilter { target: name, cluster });

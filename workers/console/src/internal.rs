@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 
+pub use crate::group::MemberTarget;
 pub use crate::planner::PlanOrigin;
 use crate::{Console, ConsoleGroup, ConsoleParts};
 
 /// [`Console::start_for`] or, with a `cluster`, [`Console::start_filtered`].
 pub fn start(
-    system: System,
+    system: &'static Profile,
     cluster: Option<&str>,
     parts: ConsoleParts,
     origin: Arc<dyn PlanOrigin>,
@@ -21,4 +21,9 @@ pub fn start(
 /// [`ConsoleGroup::join`].
 pub fn join(group: &ConsoleGroup, parts: ConsoleParts, origin: Arc<dyn PlanOrigin>) -> Result<Arc<Console>, Failure> {
     group.join_with(parts, Some(origin))
+}
+
+/// [`ConsoleGroup::start`], with `targets` in place of those in `parts`.
+pub fn start_group(targets: Vec<MemberTarget>, parts: crate::GroupParts) -> Result<Arc<ConsoleGroup>, Failure> {
+    ConsoleGroup::start_with(targets, parts)
 }

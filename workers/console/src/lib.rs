@@ -40,33 +40,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use audit_index::{AuditIndex, TargetFilter};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use exclusion_store::ExclusionStore;
 use futures::FutureExt;
+use plan_store::PlanStore;
+use planner::{PlanOrigin, PlanRunner};
+use site::Site;
+use terms::Terms;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use trimtab_bus::Bus;
 use trimtab_events::Scope;
-use trimtab_target_api::Class;
-
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Hands;
-pub use access::{Access, Grade, new_token};
-pub use access::{bearer, constant_time_eq};
-pub use api::openapi;
-pub use group::{ConsoleGroup, GroupParts, GroupTarget};
-pub use routes::routes;
-
-use audit_index::{AuditIndex, TargetFilter};
-use exclusion_store::ExclusionStore;
-use plan_store::PlanStore;
-use planner::{PlanOrigin, PlanRunner};
-use site::Site;
-use terms::Terms;
 use trimtab_executor::Executor;
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::config::System;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::worker::{Failure, Publisher};
@@ -75,6 +64,16 @@ use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
 use trimtab_state::disks::Disks;
 use trimtab_state::scans::Scans;
+use trimtab_target_api::Class;
+
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Hands;
+pub use access::{Access, Grade, new_token};
+pub use access::{bearer, constant_time_eq};
+pub use api::openapi;
+pub use compat::GroupTarget;
+pub use group::{ConsoleGroup, GroupParts};
+pub use routes::routes;
 
 /// The number of items per page.
 const PAGE_SIZE: usize = 100;
@@ -177,33 +176,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts a console whose pages use Pulsar's terms. See [`Console::start_for`].
-    ///
-    /// # Errors
-    /// When the console's directory cannot be used.
-    pub fn start(parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        Console::start_for(System::Pulsar, parts)
-    }
-
-    /// Starts the background tasks that index the audit log and create plans. Pages use the terms of `system`.
-    ///
-    /// # Errors
-    /// When the console's directory cannot be used.
-    pub fn start_for(system: System, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        Console::start_alone(system, parts, None, None)
-    }
-
-    /// [`Console::start_for`] on a store that has other targets too. Their scans, actions and dead letters are not
-    /// shown and cannot be changed. `cluster` is the name under which the target's protections are stored.
-    ///
-    /// # Errors
-    /// When the console's directory cannot be used.
-    pub fn start_filtered(system: System, cluster: &str, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        Console::start_alone(system, parts, Some(cluster), None)
-    }
-
     fn start_alone(
-        system: System,
+        system: &'static Profile,
         parts: ConsoleParts,
         cluster: Option<&str>,
         origin: Option<Arc<dyn PlanOrigin>>,
@@ -216,7 +190,7 @@ impl Console {
     }
 
     fn start_with(
-        system: System,
+        system: &'static Profile,
         mut parts: ConsoleParts,
         site: Arc<Site>,
         audit_index: Arc<AuditIndex>,

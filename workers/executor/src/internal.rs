@@ -5,10 +5,9 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use crate::Executor;
-pub use crate::last_check::{LoadCheck, Protections};
-pub use crate::load::{TopicFacts, skipped};
 pub use crate::namespaces::Namespaces;
 pub use crate::stop::is_stop;
+pub use crate::undo::{Messages, NoAction, PastAction, Reversal, UndoReport};
 
 /// Makes `stop` cancel the actions that have changed nothing. One without an intent ends with `Failure::Later`.
 pub fn cancelled_by(executor: Executor, stop: CancellationToken) -> Executor {

@@ -44,17 +44,17 @@ async fn read_store<T, F: Future<Output = Result<T, Failure>>>(read: impl Fn() -
 }
 
 /// The protections of one scan's target.
-pub struct Protections {
+pub(crate) struct Protections {
     /// Reads the stored ones.
-    pub activity: Activity,
+    pub(crate) activity: Activity,
     /// Has the configured ones.
-    pub policy: Policy,
+    pub(crate) policy: Policy,
     /// Name of the target.
-    pub target: String,
+    pub(crate) target: String,
     /// The scan of the action.
-    pub scan: ScanRef,
+    pub(crate) scan: ScanRef,
     /// The clock.
-    pub clock: Clock,
+    pub(crate) clock: Clock,
 }
 
 impl Protections {
@@ -64,7 +64,7 @@ impl Protections {
 }
 
 /// The last check of an undo or a clean-up, which can do harm only by loading this topic.
-pub struct LoadCheck(pub Option<(Protections, LedgerCandidate, Option<TopicFacts>)>);
+pub(crate) struct LoadCheck(pub(crate) Option<(Protections, LedgerCandidate, Option<TopicFacts>)>);
 
 impl Check for LoadCheck {
     fn check<'a>(&'a self, next: NextRequest<'a>) -> BoxFuture<'a, Result<(), Skipped>> {

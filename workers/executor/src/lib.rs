@@ -16,7 +16,7 @@
 //!
 //! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
 //! state that all steps share. [`compaction`] takes the same steps for requests to bookies. [`retention`] determines
-//! which audit records may be archived.
+//! which audit records may be archived. `undo.rs` reverses an action.
 //!
 //! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
 //! `internal` module is unsupported.
@@ -45,6 +45,7 @@ mod retry;
 mod revalidate;
 mod stop;
 mod turns;
+mod undo;
 mod verify;
 mod visit;
 mod worker;

@@ -37,13 +37,13 @@ impl Listed {
 
 /// What decides the load of one topic.
 #[derive(Clone)]
-pub struct TopicFacts {
+pub(crate) struct TopicFacts {
     pub(crate) wake: WakeFacts,
     pub(crate) own: Option<OwnPolicies>,
 }
 
 /// The outcome for a refused load.
-pub fn skipped((_, why): Ruled) -> Skipped {
+pub(crate) fn skipped((_, why): Ruled) -> Skipped {
     Skipped { rule: if why.rule == PROTECTED { PROTECTED } else { UNSAFE_LOAD }, says: why.says, alive: false }
 }
 
@@ -72,7 +72,11 @@ impl TopicFacts {
     ///
     /// # Errors
     /// If the broker does not answer.
-    pub async fn read(act: &dyn Act, wake: WakeFacts, topic: &LedgerCandidate) -> Result<TopicFacts, TargetError> {
+    pub(crate) async fn read(
+        act: &dyn Act,
+        wake: WakeFacts,
+        topic: &LedgerCandidate,
+    ) -> Result<TopicFacts, TargetError> {
         let own = match act.loading().filter(|_| topic.loaded != Loaded::Yes) {
             Some(loading) => loading.own_policies(topic).await?,
             None => None,
@@ -84,7 +88,7 @@ impl TopicFacts {
     ///
     /// # Errors
     /// Why the topic must not be loaded.
-    pub fn effects(
+    pub(crate) fn effects(
         &self,
         topic: &LedgerCandidate,
         action: Option<&Decision>,

@@ -2,8 +2,8 @@
 
 use tracing::Span;
 use trimtab_events::{
-    Announced, Candidate, Consume, Decision, Event, Log, Mark, Notice, Status, SubscriberCandidate, TopicState,
-    event_id, subscriber_subject,
+    Announced, Candidate, Consume, Decision, Event, Mark, Notice, Status, SubscriberCandidate, TopicState, event_id,
+    subscriber_subject,
 };
 use trimtab_policy::{Context, Policy, decide_subscribers};
 use trimtab_runtime::clock::timestamp;
@@ -85,13 +85,14 @@ fn estimate_loss(
         .filter(|decision| decision.verdict.acts())
         .map(|decision| decision.bytes)
         .fold(0, i64::saturating_add);
-    let unit = if matches!(log.log, Log::Pulsar(_)) { "entries" } else { "messages" };
+    let terms = trimtab_policy::internal::terms_of(&log.log);
+    let unit = terms.unit;
     let size = match (bytes, consume.stale.len()) {
         (0, _) => "size unknown".to_owned(),
         (_, 0 | 1) => format!("frees about {}", show_bytes(bytes)),
         (_, count) => format!("the {count} stale subscribers together free about {}", show_bytes(bytes)),
     };
-    let last = if matches!(log.log, Log::JetStream(_)) { "" } else { "the last ledger and " };
+    let last = if terms.reaches_last_ledger { "the last ledger and " } else { "" };
     let later = format!("the action can also reach {last}any published until then");
     (bytes, format!("up to {} unacknowledged {unit} would be discarded ({size}); {later}", consume.messages))
 }

@@ -3,25 +3,28 @@
 mod past_action;
 mod report;
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Candidate, Decision, Verdict};
-use trimtab_events::internal::load::{LoadEffects};
-use trimtab_policy::{Context};
-use trimtab_policy::internal::load::{describe_effects};
-use trimtab_runtime::clock::{Clock};
-use trimtab_runtime::journal::{self, Entry, Journal, JournalError, RecordKind};
-use trimtab_target_api::internal::last_check::{LastCheck};
+use trimtab_policy::internal::load::describe_effects;
+use trimtab_policy::{Context, Policy};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::worker::Failure;
+use trimtab_state::activity::Activity;
+use trimtab_target_api::internal::last_check::LastCheck;
+use trimtab_target_api::{Act, Inventory};
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 
-use crate::last_check::{LoadCheck, Protections};
-use crate::load::{TopicFacts, skipped};
-use crate::namespaces::{Namespaces};
 pub use self::past_action::{NoAction, PastAction};
 pub use self::report::{Messages, UndoReport};
-
-
+use crate::last_check::{LoadCheck, Protections};
+use crate::load::{TopicFacts, skipped};
+use crate::namespaces::Namespaces;
 
 /// One undo. Naming an action enables it, whatever the mode.
 pub struct Reversal<'a> {
@@ -50,11 +53,20 @@ impl Reversal<'_> {
         let why = "`trimtab disk compact` made a bookie collect garbage after the deletion; restoring metadata without \
                    data would create an unreadable ledger";
         let is_collected = collected_until_ms >= Some(self.action.outcome.started_ms);
-        self.execute(LoadCheck(None), is_collected.then(|| Skipped { rule: "collected", says: why.to_owned(), alive: false })).await
+        self.execute(
+            LoadCheck(None),
+            is_collected.then(|| Skipped { rule: "collected", says: why.to_owned(), alive: false }),
+        )
+        .await
     }
 
     /// Applies the rules for loads, as an action does. `warn` receives the side effects of a permitted load.
-    pub async fn run_with_load(&self, activity: Activity, policy: Policy, warn: fn(String)) -> Result<UndoReport, Failure> {
+    pub async fn run_with_load(
+        &self,
+        activity: Activity,
+        policy: Policy,
+        warn: fn(String),
+    ) -> Result<UndoReport, Failure> {
         let (Decision { scan, target, subject, .. }, clock) = (&self.action.undo.decision, Clock::system());
         let namespaces = Namespaces::new(self.act.clone(), &activity);
         let result = async {
@@ -68,20 +80,24 @@ impl Reversal<'_> {
                 return self.execute(LoadCheck(None), Some(skipped(refusal))).await;
             }
             let seen = self.inventory.observe(subject).await?;
-            let Some(topic) = seen.as_ref().and_then(Candidate::topic) else { return self.execute(LoadCheck(None), None).await };
+            let Some(topic) = seen.as_ref().and_then(Candidate::topic) else {
+                return self.execute(LoadCheck(None), None).await;
+            };
             let facts = TopicFacts::read(self.act.as_ref(), access.facts.clone(), topic).await?;
             let effects = facts.effects(topic, None, &policy, &context);
             effects.iter().filter(|effects| **effects != LoadEffects::default()).map(describe_effects).for_each(warn);
             let protections = Protections { activity, policy, target: target.clone(), scan: *scan, clock };
             self.execute(LoadCheck(Some((protections, topic.clone(), Some(facts)))), effects.err()).await
-        }.await;
+        }
+        .await;
         namespaces.release().await;
         result
     }
 
     async fn execute(&self, check: LoadCheck, refusal: Option<Skipped>) -> Result<UndoReport, Failure> {
         let PastAction { undo, outcome, .. } = self.action;
-        self.write(RecordKind::Undo, json!({ "by": self.by, "decision": undo.decision, "before": undo.before })).await?;
+        self.write(RecordKind::Undo, json!({ "by": self.by, "decision": undo.decision, "before": undo.before }))
+            .await?;
         let permit = Permit::for_mode(Mode::Apply).expect("this mode permits actions");
         let (last_check, permit) = LastCheck::attach(&permit, check, self.stop.clone());
         let result = match refusal {

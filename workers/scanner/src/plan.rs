@@ -3,6 +3,7 @@
 mod backlogs;
 mod limits;
 mod planner;
+pub(crate) mod reader;
 mod spool;
 mod storage;
 

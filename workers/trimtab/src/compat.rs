@@ -1,6 +1,6 @@
 //! The public paths of release 0.1.0. Each item lives in the crate that its re-export names.
 
-#![allow(deprecated, reason = "released names")]
+#![allow(deprecated, clippy::disallowed_types, reason = "released names")]
 
 pub(crate) mod config;
 
@@ -108,8 +108,18 @@ pub mod telemetry {
 #[doc(hidden)]
 pub mod triggers {
     #[cfg(feature = "nats")]
-    pub use crate::scan_requests::{REQUEST_SUBJECT, answer_requests};
+    pub use crate::scan_requests::REQUEST_SUBJECT;
     pub use trimtab_scanner::triggers::{Triggers, scopes_of};
+
+    /// Answers scan requests until `stop` is cancelled. If several scanners listen, each request goes to one of them.
+    #[cfg(feature = "nats")]
+    pub async fn answer_requests(
+        client: async_nats::Client,
+        triggers: Triggers,
+        stop: tokio_util::sync::CancellationToken,
+    ) {
+        crate::scan_requests::answer_requests_on(client, REQUEST_SUBJECT.to_owned(), vec![triggers], stop).await;
+    }
 }
 
 #[doc(hidden)]

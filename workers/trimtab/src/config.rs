@@ -42,7 +42,9 @@ mod zookeeper;
 
 use serde::{Deserialize, Serialize};
 pub use trimtab_console::config::ConsoleConfig;
-pub use trimtab_runtime::config::{ConfigError, System, TelemetryConfig, secret};
+#[allow(clippy::disallowed_types, reason = "released name")]
+pub use trimtab_runtime::config::System;
+pub use trimtab_runtime::config::{ConfigError, TelemetryConfig, secret};
 use trimtab_runtime::values::parse_size;
 pub use trimtab_runtime::values::show_bytes;
 pub use trimtab_state::caps::Caps;

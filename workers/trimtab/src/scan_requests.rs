@@ -9,11 +9,6 @@ use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets};
 /// The subject for scan requests. The body is a scope as JSON, or empty for a full scan. The reply has the scan's id.
 pub const REQUEST_SUBJECT: &str = "trimtab.scan.request";
 
-/// Answers scan requests until `stop` is cancelled. If several scanners listen, each request goes to one of them.
-pub async fn answer_requests(client: async_nats::Client, triggers: Triggers, stop: CancellationToken) {
-    answer_requests_on(client, REQUEST_SUBJECT.to_owned(), vec![triggers], stop).await;
-}
-
 /// Answers the requests on `subject` with a scan of each of `targets` that the scope fits.
 pub(crate) async fn answer_requests_on(
     client: async_nats::Client,

@@ -88,8 +88,8 @@ impl Target for SpoolSettings {
         let (directory, target) = (self.directory.clone().unwrap_or_default(), self.name.clone());
         Box::pin(async move {
             let spool = Arc::new(Spool { root: std::fs::canonicalize(directory)?, target, policy: config.policy()? });
-            let pace = Arc::new(RateLimiter::new(config.limits.metadata_rate)?);
-            Ok(ConnectedTarget { inventory: spool.clone(), act: spool, pace, calls: Vec::new() })
+            let limiter = Arc::new(RateLimiter::new(config.limits.metadata_rate)?);
+            Ok(ConnectedTarget { inventory: spool.clone(), act: spool, limiter, calls: Vec::new() })
         })
     }
 

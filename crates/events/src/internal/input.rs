@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// The byte order mark of UTF-8, for readers that stream their input.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// A kind of input file. `docs/values.md` lists the limits.
+/// A kind of input file. `docs/reference.md` lists the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Input {
     /// trimtab's TOML file.

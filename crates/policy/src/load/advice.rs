@@ -197,7 +197,7 @@ fn note(cause: Cause, facts: &LoadFacts, policy: &Policy) -> Option<String> {
             "Topic policies would override the namespace, and reading them can load the topic in every cluster."
         }
         Cause::UnknownPolicies => {
-            "Topic policies were not read, and may already secure it; plan with --ask-brokers (docs/protections.md)."
+            "Topic policies were not read, and may already secure it; plan with --ask-brokers (docs/safety.md)."
         }
         Cause::UnknownSettings if names.is_empty() => "Plan as a superuser, so that the brokers' settings are read.",
         Cause::UnknownSettings => &format!("Unset {names}, or list what deletes nothing in pulsar.harmless_settings."),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trimtab_events::internal::count;
 use trimtab_events::internal::load::{Basis, DEDUP_CURSOR, LoadEffects, LoadFacts};
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
@@ -15,7 +16,6 @@ use crate::rules::cursors::{old_enough, passed};
 use crate::rules::exclude::{Ruled, reason};
 use crate::rules::gaps::{ANY_SIZE, plausible_last_bytes, unknown_offload};
 use crate::rules::retention::{self, AfterLoad, Ledger};
-use crate::wording::count;
 
 /// An action unloads its topic before it has been inactive for this long, which is Pulsar's default limit.
 const LONGEST_VISIT_S: i64 = 60;

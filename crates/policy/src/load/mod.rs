@@ -11,6 +11,7 @@ mod kept;
 mod unmodelled;
 mod wake;
 
+use trimtab_events::internal::count;
 use trimtab_events::internal::load::{LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
 use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, TopicState, Verdict};
 
@@ -24,7 +25,6 @@ use crate::context::Context;
 use crate::policy::Policy;
 use crate::rules::exclude::{Ruled, reason};
 pub use crate::unevaluated::NOT_WOKEN;
-use crate::wording::count;
 
 /// The reason code of a topic that is not known to be harmless to load.
 pub const UNSAFE_LOAD: &str = "unsafe-load";

@@ -64,7 +64,7 @@ fn check_clusters(facts: &LoadFacts) -> Result<(), Ruled> {
         let next_step = match &namespace.cluster {
             Some(local) => format!(
                 "all its data in {local} is left over; to keep it, add {local} to them; to drop it, see \
-                 docs/pulsar-loading.md#left-over-topics"
+                 docs/pulsar.md#left-over-topics"
             ),
             None => "use a superuser, who can read this cluster's name".to_owned(),
         };

@@ -47,7 +47,7 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
         return refuse(format!(
             "{name} has the replication clusters {clusters:?}, and a broker of any other cluster deletes its topics on \
              loading, so all its data in {local} is left over; to keep it, add {local} to them; to drop it, see \
-             docs/pulsar-loading.md#left-over-topics"
+             docs/pulsar.md#left-over-topics"
         ));
     }
     // A release can make the broker rewrite these policies, which would copy `migrated` to other clusters.
@@ -98,7 +98,7 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
         )),
         (Some(danger), None) => refuse(format!(
             "{name} is idle and could not be released again, so the next failover could load {danger}; use a superuser, \
-             retry while clients use the namespace, or see docs/pulsar-loading.md#releasing-a-namespace"
+             retry while clients use the namespace, or see docs/pulsar.md#releasing-a-namespace"
         )),
     }
 }

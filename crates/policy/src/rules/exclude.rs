@@ -1,10 +1,10 @@
 //! Excludes topics that are not user topics, and topics with unknown facts, from further evaluation.
 
+use trimtab_events::internal::count;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{Cursor, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict};
 
 use crate::config::Rule;
-use crate::wording::count;
 
 /// The reason code for a topic whose own policies could not be read.
 pub(crate) const TOPIC_POLICIES_UNKNOWN: &str = "topic-policies-unknown";

@@ -1,6 +1,7 @@
 //! Evaluates the subscribers of a Hedwig topic. A range can be freed only if it is closed and every subscriber has
 //! consumed it.
 
+use trimtab_events::internal::count;
 use trimtab_events::{Evidence, HedwigRange, HedwigTopic, Holder, Position, Subscriber, SubscriberCandidate, Verdict};
 
 use super::backlog::{Held, Idle, NO_UNDO, Terms};
@@ -9,7 +10,6 @@ use super::{Evaluation, limits, stale};
 use crate::config::Action;
 use crate::context::Context;
 use crate::rules::exclude::{Ruled, keep, nothing, reason, report, unknown};
-use crate::wording::count;
 
 pub(super) const TERMS: Terms =
     Terms { unit: "messages", unit_note: "", subscriber: "subscription", reaches_last_ledger: true, undo: NO_UNDO };

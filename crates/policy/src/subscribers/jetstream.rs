@@ -8,6 +8,7 @@ pub(super) mod backlog;
 
 use std::collections::BTreeSet;
 
+use trimtab_events::internal::count;
 use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
     Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale, StreamOwner,
@@ -20,7 +21,7 @@ use super::{Evaluation, find_stale, limits, stale};
 use crate::config::{Action, Rule, Trust};
 use crate::context::Context;
 use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, keep, nothing, reason, skip, unknown};
-use crate::wording::{OTHERS_IN_GRACE, count, keep_label};
+use crate::wording::{OTHERS_IN_GRACE, keep_label};
 
 /// The maximum number of actions on one stream's consumers in a scan. Each decision lists all that it depends on.
 const MAX_ACTIONS: usize = 64;

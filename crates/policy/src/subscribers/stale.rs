@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use trimtab_events::internal::count;
 use trimtab_events::{
     Evidence, History, Level, Log, Partition, Reason, Stale, Subscriber, SubscriberCandidate, SubscriberClass, Verdict,
 };
@@ -12,7 +13,6 @@ use crate::policy::Policy;
 use crate::protections::{Holds, PROTECTED, kept_by};
 use crate::rules::exclude::{Ruled, keep, reason, skip, unknown};
 use crate::stored_protections::is_active;
-use crate::wording::count;
 
 /// The reason code for a stale subscriber.
 pub(super) const STALE: &str = "stale";

@@ -1,6 +1,7 @@
 //! Purges the messages of a stream that are older than a rule's `ttl`. The server does this itself for streams with
 //! `max_age`; this covers streams without it, and never passes a reader that still needs the messages.
 
+use trimtab_events::internal::count;
 use trimtab_events::{
     Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate,
     Verdict,
@@ -13,7 +14,7 @@ use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
 use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, keep, nothing, reason, report, skip};
-use crate::wording::{count, keep_label};
+use crate::wording::keep_label;
 
 /// The version of a stream, which changes with its first sequence.
 pub(super) fn version_of(stream: &JetStreamStream) -> Seen {

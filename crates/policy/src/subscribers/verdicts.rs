@@ -1,5 +1,6 @@
 //! Assigns verdicts to the stale subscribers of a Pulsar or Hedwig topic, which free data only together.
 
+use trimtab_events::internal::count;
 use trimtab_events::{Consume, Holder, Log, Position, Reason, Stale, SubscriberCandidate, Verdict, show_ledgers};
 
 use super::grace::{Grace, grace_period_s, grace_state, grace_verdict};
@@ -8,7 +9,7 @@ use super::{Evaluation, find_stale};
 use crate::config::{Action, Rule};
 use crate::context::Context;
 use crate::rules::exclude::{Ruled, below_min_reclaim, reason};
-use crate::wording::{OTHERS_IN_GRACE, count};
+use crate::wording::OTHERS_IN_GRACE;
 
 /// A stale subscriber of a Pulsar or Hedwig topic.
 pub(super) struct StaleSubscriber<'a> {

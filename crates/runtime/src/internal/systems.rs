@@ -40,19 +40,50 @@ pub enum Storage {
 }
 
 /// Pulsar's topics and subscriptions.
-pub const PULSAR: &Profile = &Profile { name: "pulsar", title: "Pulsar", naming: Some(Naming::Pulsar), part_of: None,
- example_address: "zk://HOST:2181", storage: Storage::Ledgers, log: "topic", subscriber: "subscriber", shard: "namespace", group: "Namespace" };
+pub const PULSAR: &Profile = &Profile {
+    name: "pulsar",
+    title: "Pulsar",
+    naming: Some(Naming::Pulsar),
+    part_of: None,
+    example_address: "zk://HOST:2181",
+    storage: Storage::Ledgers,
+    log: "topic",
+    subscriber: "subscriber",
+    shard: "namespace",
+    group: "Namespace",
+};
 
 /// The unreferenced ledgers of a Pulsar cluster. They are selected and grouped by their topics.
-pub const BOOKKEEPER: &Profile = &Profile { name: "bookkeeper", title: "BookKeeper", part_of: Some(PULSAR), shard: "shard", ..*PULSAR };
+pub const BOOKKEEPER: &Profile =
+    &Profile { name: "bookkeeper", title: "BookKeeper", part_of: Some(PULSAR), shard: "shard", ..*PULSAR };
 
 /// A Hedwig region.
-pub const HEDWIG: &Profile = &Profile { name: "hedwig", title: "Hedwig", naming: Some(Naming::Hedwig), part_of: None,
- example_address: "hedwig+zk://HOST:2181", storage: Storage::UnsizedLedgers, log: "topic", subscriber: "subscriber", shard: "shard", group: "Region" };
+pub const HEDWIG: &Profile = &Profile {
+    name: "hedwig",
+    title: "Hedwig",
+    naming: Some(Naming::Hedwig),
+    part_of: None,
+    example_address: "hedwig+zk://HOST:2181",
+    storage: Storage::UnsizedLedgers,
+    log: "topic",
+    subscriber: "subscriber",
+    shard: "shard",
+    group: "Region",
+};
 
 /// NATS JetStream.
-pub const JETSTREAM: &Profile = &Profile { name: "jetstream", title: "JetStream", naming: Some(Naming::JetStream), part_of: None,
- example_address: "nats://HOST:4222", storage: Storage::Messages, log: "stream", subscriber: "consumer", shard: "stream", group: "Account/stream" };
+pub const JETSTREAM: &Profile = &Profile {
+    name: "jetstream",
+    title: "JetStream",
+    naming: Some(Naming::JetStream),
+    part_of: None,
+    example_address: "nats://HOST:4222",
+    storage: Storage::Messages,
+    log: "stream",
+    subscriber: "consumer",
+    shard: "stream",
+    group: "Account/stream",
+};
 
 impl Profile {
     /// The system that the scheme of a resource name shows.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tracing::{Instrument, Span, debug, error, field, info_span, warn};
 use trimtab_bus::{BusError, Delivery};
-use trimtab_events::{Body, Event};
+use trimtab_events::Event;
+use trimtab_events::internal::Message;
 use trimtab_target_api::Class;
 
 use super::failure_counts::FailureCounts;
@@ -29,12 +30,12 @@ impl DeliveryHandler {
         let mut span = Span::none();
         let (result, settled) = match event {
             Err(malformed) => ("malformed", self.dead_letter(settle, format!("not an event: {}", malformed.why)).await),
-            Ok(event) => match event.body() {
+            Ok(event) => match event.message() {
                 Err(e) => ("invalid", self.dead_letter(settle, e.to_string()).await),
-                Ok(body) => {
+                Ok(message) => {
                     span = process_span(role, &event, tries);
                     let handled =
-                        self.run_with_heartbeats(&event, body, settle.as_ref()).instrument(span.clone()).await;
+                        self.run_with_heartbeats(&event, message, settle.as_ref()).instrument(span.clone()).await;
                     self.settle(handled, &event, settle).instrument(span.clone()).await
                 }
             },
@@ -54,10 +55,10 @@ impl DeliveryHandler {
     async fn run_with_heartbeats(
         &self,
         event: &Event,
-        body: Body,
+        message: Message,
         settle: &dyn trimtab_bus::Settle,
     ) -> Result<(), Failure> {
-        let mut work = self.worker.handle(event, body, &self.publisher);
+        let mut work = self.worker.handle_message(event, message, &self.publisher);
         loop {
             tokio::select! {
                 // The handler comes first, so that one that completes immediately sets no timer.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tracing::{info, warn};
 use trimtab_bus::Store;
 use trimtab_events::Protection;
-use trimtab_runtime::config::System;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::{Failure, Worker};
 use trimtab_target_api::Inventory;
 
@@ -28,7 +28,7 @@ pub struct GuardedTarget {
     /// The name under which its protections are stored.
     pub name: String,
     /// Its system.
-    pub system: System,
+    pub system: &'static Profile,
     /// Its addresses, without credentials.
     pub addresses: BTreeSet<String>,
     /// The names of the other targets in the configuration.

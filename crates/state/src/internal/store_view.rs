@@ -100,7 +100,7 @@ impl Store for StoreView {
 mod tests {
     use trimtab_bus::MemoryStore;
     use trimtab_events::Protection;
-    use trimtab_runtime::config::System;
+    use trimtab_runtime::internal::systems::PULSAR;
 
     use super::*;
     use crate::internal::{GuardedTarget, RememberedStore};
@@ -108,8 +108,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_first_page_reads_the_store() {
         let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
-        let target =
-            GuardedTarget { name: "east".into(), system: System::Pulsar, addresses: [].into(), others: vec![] };
+        let target = GuardedTarget { name: "east".into(), system: PULSAR, addresses: [].into(), others: vec![] };
         let guard = Guard::new(RememberedStore::new(store.clone(), "", String::new(), None, false), target);
         for subject in ["a", "b", "c"] {
             let protection = Protection { subject: subject.into(), by: "legal".into(), until_ms: None };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_bus::Role;
+use trimtab_events::internal::Message;
 use trimtab_events::{Body, Event};
 use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_target_api::Class;
@@ -56,8 +57,17 @@ impl<P: Precondition> Worker for PausedWorker<P> {
         body: Body,
         publisher: &'a Publisher,
     ) -> BoxFuture<'a, Result<(), Failure>> {
+        self.handle_message(event, Message::V1(body), publisher)
+    }
+
+    fn handle_message<'a>(
+        &'a self,
+        event: &'a Event,
+        message: Message,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
-            match self.worker.handle(event, body, publisher).await {
+            match self.worker.handle_message(event, message, publisher).await {
                 // A deferral does not count towards dead-lettering.
                 Err(Failure::Failed { class, why })
                     if class != Class::Gone && P::DEFERS_FAILURES && self.is_paused() =>

@@ -3,6 +3,7 @@
 use trimtab_bus::internal::signed;
 use trimtab_events::internal::v1::ScanStop;
 use trimtab_events::{Proposed, ScanReport};
+use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, PULSAR, Profile, Storage};
 use trimtab_runtime::values::show_bytes;
 
 use super::Baseline;
@@ -171,21 +172,21 @@ impl Shares {
 /// The plural nouns for what a scan counts.
 struct Nouns {
     /// What `max_shrink` counts.
-    logs: &'static str,
+    logs: String,
     /// What `max_share` counts.
-    resources: &'static str,
+    resources: String,
 }
 
 impl Nouns {
     /// A report does not name its system, so this goes by the default target names. A renamed target gets nouns that
     /// fit every system.
     fn of(report: &ScanReport) -> Nouns {
-        let (logs, resources) = match report.target.as_str() {
-            _ if report.survey.is_some() => ("topics", "ledgers"),
-            "pulsar" => ("topics", "user topics"),
-            "hedwig" => ("topics", "subscribers"),
-            "jetstream" => ("streams", "consumers"),
-            _ => ("topics or streams", "user topics, subscribers or consumers"),
+        let system = [PULSAR, HEDWIG, JETSTREAM].into_iter().find(|system| system.name == report.target);
+        let (logs, resources) = match system {
+            _ if report.survey.is_some() => ("topics".to_owned(), "ledgers".to_owned()),
+            Some(Profile { storage: Storage::Ledgers, log, .. }) => (format!("{log}s"), format!("user {log}s")),
+            Some(Profile { log, subscriber, .. }) => (format!("{log}s"), format!("{subscriber}s")),
+            None => ("topics or streams".to_owned(), "user topics, subscribers or consumers".to_owned()),
         };
         Nouns { logs, resources }
     }

@@ -20,7 +20,7 @@ use crate::{Effect, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
 
 const CHANGE_EVENTS: &str = "__change_events";
-const HELP: &str = "see docs/pulsar-admin-api.md#ledger-ids-after-a-migration";
+const HELP: &str = "see docs/pulsar.md#ledger-ids-after-a-migration";
 
 /// A low id that is older than this stops nothing, because the counter may have been advanced since.
 const RECENT_MS: i64 = 3_600_000;

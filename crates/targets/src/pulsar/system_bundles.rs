@@ -242,6 +242,6 @@ pub(super) fn shield_one<K: Ord>(
 pub(super) fn preload_refusal(namespace: &str, topic: &str) -> String {
     format!(
         "opening {namespace}/__change_events could make a broker preload {topic}; retry while clients use the \
-             namespace, or see docs/pulsar-loading.md#preloading"
+             namespace, or see docs/pulsar.md#preloading"
     )
 }

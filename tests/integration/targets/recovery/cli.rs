@@ -88,17 +88,19 @@ fn second_run_has_nothing_to_do() {
 
 #[test]
 fn api_reports_and_recovers_what_the_command_would() {
-let (top, dir) = fixture();
-let options = trimtab::api::RecoveryOptions::new(top.path().join("server.properties"));
-assert_eq!(trimtab::api::recover(&options).unwrap_err().kind(), trimtab::api::ErrorKind::Invalid);
-fs::write(top.path().join("server.properties"), format!("log.dirs={}\n", dir.display())).unwrap();
-let expected = report(&recover(&dir, &["--check", "--output", "json"]).exits(0));
-let ends = |report: &RunReport| report.dirs[0].partitions.iter().map(|one| one.log_end).collect::<Vec<_>>();
-for (options, state) in [(options.clone().dry_run(), DirState::WouldRecover), (options, DirState::Recovered)] {
-let recovery = trimtab::api::recover(&options).unwrap();
-let found: RunReport = serde_json::from_str(&recovery.to_json().unwrap()).unwrap();
-assert_eq!((recovery.is_complete(), found.dirs[0].state, ends(&found)), (true, state, ends(&expected))); }
-assert_eq!(report(&recover(&dir, &["--output", "json"]).exits(0)).outcome, Outcome::NothingToDo); }
+    let (top, dir) = fixture();
+    let options = trimtab::api::RecoveryOptions::new(top.path().join("server.properties"));
+    assert_eq!(trimtab::api::recover(&options).unwrap_err().kind(), trimtab::api::ErrorKind::Invalid);
+    fs::write(top.path().join("server.properties"), format!("log.dirs={}\n", dir.display())).unwrap();
+    let expected = report(&recover(&dir, &["--check", "--output", "json"]).exits(0));
+    let ends = |report: &RunReport| report.dirs[0].partitions.iter().map(|one| one.log_end).collect::<Vec<_>>();
+    for (options, state) in [(options.clone().dry_run(), DirState::WouldRecover), (options, DirState::Recovered)] {
+        let recovery = trimtab::api::recover(&options).unwrap();
+        let found: RunReport = serde_json::from_str(&recovery.to_json().unwrap()).unwrap();
+        assert_eq!((recovery.is_complete(), found.dirs[0].state, ends(&found)), (true, state, ends(&expected)));
+    }
+    assert_eq!(report(&recover(&dir, &["--output", "json"]).exits(0)).outcome, Outcome::NothingToDo);
+}
 
 #[test]
 fn output_lists_the_cuts() {

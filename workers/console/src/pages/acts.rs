@@ -42,7 +42,7 @@ pub(crate) fn approved_card(base: &str, approved: &ApprovedView, terms: Terms) -
         section class="card" {
             h2 { "Plan approved by " (by) " at " (format_time(*at_ms)) }
             p {
-                (count(*decisions, "decision", "decisions")) ": "
+                (count(*decisions, "decision")) ": "
                 @for (what, n) in came { (n) " " (tag(what)) " " }
                 (terms.size(*freed_bytes)) " freed. "
                 @if *ended { "The plan has finished." } @else { "The plan is still running." }

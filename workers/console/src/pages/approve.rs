@@ -38,16 +38,16 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
         section class="card" {
             p class="big" { (terms.size(freed)) }
             p class="quiet" {
-                @if terms.has_ledgers() { "in " (count(ledgers, "ledger", "ledgers")) ", " }
-                "by " (count(acts, "action", "actions"))
+                @if terms.has_ledgers() { "in " (count(ledgers, "ledger")) ", " }
+                "by " (count(acts, "action"))
                 @if selection.marks > 0 { "; " (terms.count_stale(selection.marks)) " to mark" }
-                @if selection.left_out > 0 { "; " (count(selection.left_out, "item", "items")) " excluded" }
+                @if selection.left_out > 0 { "; " (count(selection.left_out, "item")) " excluded" }
             }
             (storage_figures(index.selected_storage()))
             @for warning in &index.notes.warnings { p class="note warn" { "Warning: " (warning) } }
             @if let (loads @ 1.., more_ledgers, more_bytes) = totals(selection.side_effects) {
                 p class="note warn" {
-                    (count(loads, "action", "actions")) " can make a broker remove more by its own policies"
+                    (count(loads, "action")) " can make a broker remove more by its own policies"
                     @if more_ledgers > 0 { ", including " (terms.amount(more_ledgers, more_bytes)) }
                     ". See the side effects in the list of actions."
                 }
@@ -126,7 +126,7 @@ fn other_exclusions(console: &Console, user: &User, review: &Review) -> Markup {
 /// The text of the confirmation dialog, which names as many items as fit.
 fn confirmation_text(selection: &Selection, named: &SelectedItems, terms: Terms) -> String {
     let (acts, ledgers, freed) = totals(selection.proposed);
-    let mut message = format!("Execute {} to free {}", count(acts, "action", "actions"), terms.amount(ledgers, freed));
+    let mut message = format!("Execute {} to free {}", count(acts, "action"), terms.amount(ledgers, freed));
     if selection.marks > 0 {
         message += &format!(", and mark {}", terms.count_stale(selection.marks));
     }

@@ -85,7 +85,7 @@ fn cluster_section(base: &str, cluster: &ClusterDisksView, now_ms: i64) -> Marku
                 }
             }
             p {
-                (count(cluster.bookies.len() as u64, "bookie", "bookies")) ": "
+                (count(cluster.bookies.len() as u64, "bookie")) ": "
                 @if cluster.causes.is_empty() { "size unknown." } @else {
                     strong { (format_bytes(sum(|_| true))) } " reported, "
                     strong { (format_bytes(sum(DiskCause::is_dead))) }
@@ -133,7 +133,7 @@ fn label_counts(bookies: &[BookieDiskView]) -> Markup {
     html! {
         @for (text, class, applies) in LABELS {
             @let n = bookies.iter().filter(|bookie| applies(bookie)).count();
-            @if n > 0 { " " span class=(class) { (text) ": " (count(n as u64, "bookie", "bookies")) } }
+            @if n > 0 { " " span class=(class) { (text) ": " (count(n as u64, "bookie")) } }
         }
     }
 }

@@ -57,9 +57,9 @@ fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
             }
             dl class="facts" {
                 @if let Some([read, all]) = scan.shards { dt { "Read" } dd { (read) " of " (all) " shards" } }
-                dt { "Proposed" } dd { (count(acts, "action", "actions")) ", " (terms.amount(ledgers, freed)) }
+                dt { "Proposed" } dd { (count(acts, "action")) ", " (terms.amount(ledgers, freed)) }
                 dt { "Counted against the limits" }
-                dd { (count(scan.used_acts, "action", "actions")) ", " (terms.size(signed(scan.used_bytes))) }
+                dd { (count(scan.used_acts, "action")) ", " (terms.size(signed(scan.used_bytes))) }
                 @if !scan.outcomes.is_empty() {
                     dt { "Outcomes" }
                     dd {
@@ -75,7 +75,7 @@ fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
             }
             div class="row" {
                 @if scan.state == "stopped" {
-                    @let question = format!("Execute {} of this stopped scan?", count(acts, "action", "actions"));
+                    @let question = format!("Execute {} of this stopped scan?", count(acts, "action"));
                     @let fields = [("id", id.as_str()), ("why", scan.stopped.as_deref().unwrap_or_default())];
                     (console.button(user, "/scans/confirm", &fields, "Confirm and execute", Some(&question)))
                 } @else if scan.state != "under way" && scan.state != "finished" {

@@ -23,16 +23,17 @@ use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use trimtab_events::Proposed;
+use trimtab_events::internal::count;
 use trimtab_policy::internal::load::advice::Advice;
-
-use super::access::{Grade, User};
-use super::outcome_feed::FeedStatus;
-use super::planner::PlanningState;
-use super::site::{Caller, Site};
-use super::terms::{Terms, count};
-use super::{Console, HttpError};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::values::show_bytes;
+
+use crate::access::{Grade, User};
+use crate::outcome_feed::FeedStatus;
+use crate::planner::PlanningState;
+use crate::site::{Caller, Site};
+use crate::terms::Terms;
+use crate::{Console, HttpError};
 
 pub(super) use acts::{act_row, acts, approved_card, row_id};
 pub(super) use approve::approve;
@@ -152,7 +153,7 @@ fn planning_note(console: &Console, user: &User, planning: &PlanningState) -> Ma
     html! {
         @if let Some(since) = planning.since_ms {
             p class="note" role="status" {
-                "Planning since " (format_time(since)) ": " (count(planning.items, "item", "items")) " so far. "
+                "Planning since " (format_time(since)) ": " (count(planning.items, "item")) " so far. "
                 "The scan stays within the cluster's metadata rate limit."
             }
         }
@@ -179,8 +180,8 @@ pub(super) fn audit_log_status(console: &Console) -> Markup {
         }
         @if files.iter().all(|file| file.damaged.is_none()) && !files.is_empty() {
             p class="quiet small" {
-                "Audit log: " (count(records, "record", "records")) " in "
-                (count(files.len() as u64, "file", "files")) " in "
+                "Audit log: " (count(records, "record")) " in "
+                (count(files.len() as u64, "file")) " in "
                 code { (console.audit_index.directory.display()) }
                 @match checked_ms {
                     Some(at) => { ", verified intact at " (format_time(at)) "." }
@@ -208,7 +209,7 @@ fn feed_warnings(feed: Option<&FeedStatus>) -> Markup {
             }
             @if *missed > 0 {
                 p class="note warn" {
-                    (count(*missed, "result", "results")) " left the stream before the console could read it. "
+                    (count(*missed, "result")) " left the stream before the console could read it. "
                     "See the audit worker's log."
                 }
             }

@@ -32,7 +32,7 @@ pub(crate) async fn overview(Caller(console, user): Caller, Query(query): Query<
         }
         @if let Some(dead) = attention.dead_letters.filter(|n| *n > 0) {
             p class="note warn" {
-                (count(dead, "event", "events")) " could not be processed. "
+                (count(dead, "event")) " could not be processed. "
                 a href={ (base) "/dead" } { "Review dead letters" }
             }
         }
@@ -92,8 +92,8 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
                 div {
                     p class="big" { (terms.size(plan.total.bytes)) }
                     p class="quiet" {
-                        @if plan.total.ledgers > 0 { "in " (count(plan.total.ledgers, "ledger", "ledgers")) ", " }
-                        "by " (count(plan.total.items.saturating_sub(marked), "action", "actions"))
+                        @if plan.total.ledgers > 0 { "in " (count(plan.total.ledgers, "ledger")) ", " }
+                        "by " (count(plan.total.items.saturating_sub(marked), "action"))
                         @if marked > 0 { ", and " (terms.count_stale(marked)) " to mark" }
                         ". Scanned: " (terms.count_resources(plan.topics))
                         @if plan.scanned_bytes > 0 { ", " (terms.size(signed(plan.scanned_bytes))) " (one replica)" } "."
@@ -146,7 +146,7 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
                     @for &(reason, items) in reported {
                         p {
                             a href={ (base) "/plan?verdict=report&reason=" (percent_encode(reason)) } { (reason) }
-                            " · " (count(items, "item", "items"))
+                            " · " (count(items, "item"))
                         }
                     }
                 }
@@ -185,7 +185,7 @@ fn bars(base: &str, sums: &[Totals], filter: &str, measure: Measure, terms: Term
                         }
                         span {
                             (terms.size(of(sum)))
-                            @if measure == Measure::Freed { " · " (count(sum.items, "item", "items")) }
+                            @if measure == Measure::Freed { " · " (count(sum.items, "item")) }
                         }
                     }
                     svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true" {
@@ -224,7 +224,7 @@ fn treemap(base: &str, sums: &[Totals], terms: Terms) -> Markup {
             aria-label=(format!("Reclaimable bytes by {}", terms.group().to_lowercase())) {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
                 @let size = terms.size(sum.bytes);
-                @let message = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
+                @let message = format!("{}: {size} in {}", sum.name, count(sum.items, "item"));
                 a href=(format!("{base}/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
                     title { (message) }
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
@@ -247,11 +247,11 @@ fn treemap(base: &str, sums: &[Totals], terms: Terms) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use trimtab_runtime::config::System;
+    use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, PULSAR, Profile};
 
     use super::*;
 
-    fn render_summary(system: System, ledgers: u64, bytes: i64) -> String {
+    fn render_summary(system: &'static Profile, ledgers: u64, bytes: i64) -> String {
         let sum = |name: &str| Totals { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
         let plan = PlanView {
             id: uuid::Uuid::nil(),
@@ -279,15 +279,15 @@ mod tests {
 
     #[test]
     fn hedwig_totals_are_shown_as_unknown() {
-        let page = render_summary(System::Hedwig, 5, 0);
+        let page = render_summary(HEDWIG, 5, 0);
         assert!(page.contains(">unknown size</p>") && page.contains("in 5 ledgers"), "{page}");
         assert!(!page.contains("0 B"), "{page}");
-        assert!(render_summary(System::Pulsar, 5, 0).contains(">0 B</p>"));
+        assert!(render_summary(PULSAR, 5, 0).contains(">0 B</p>"));
     }
 
     #[test]
     fn jetstream_summary_uses_no_pulsar_terms() {
-        let page = render_summary(System::JetStream, 0, 2048).replace("namespace=", "");
+        let page = render_summary(JETSTREAM, 0, 2048).replace("namespace=", "");
         assert!(page.contains("3 streams") && page.contains("1 stale consumer"), "{page}");
         for word in ["topic", "namespace", "ledger", "subscriber", "cursor"] {
             assert!(!page.contains(word), "{word}: {page}");

@@ -108,7 +108,7 @@ pub(crate) async fn plan(Caller(console, user): Caller, Query(query): Query<List
         }
         section class="card" {
             p class="quiet" {
-                (count(list.total.items, "item", "items")) ", "
+                (count(list.total.items, "item")) ", "
                 (terms.size(list.total.bytes)) " reclaimable"
                 @if list.total.held_bytes > 0 {
                     ", " (terms.size(list.total.held_bytes)) " held by " (terms.holder()) "s"

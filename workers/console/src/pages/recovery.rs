@@ -109,7 +109,7 @@ fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
                 }
                 @if progress.counters.failed > 0 {
                     dt { "Not recovered" }
-                    dd { (count(progress.counters.failed, "partition", "partitions")) ": failed or refused" }
+                    dd { (count(progress.counters.failed, "partition")) ": failed or refused" }
                 }
             }
         }

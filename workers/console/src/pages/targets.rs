@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
-use trimtab_runtime::config::System;
 use trimtab_runtime::values::show_bytes;
 
 use super::{EmptyQuery, Terms, count, format_time, tag};
@@ -30,7 +29,7 @@ pub(crate) async fn targets(
         section class="card" {
             p class="big" { (reclaimable) }
             p class="quiet" {
-                @if has_plan { "reclaimable by " (count(total.actions, "action", "actions")) " in the latest plans." }
+                @if has_plan { "reclaimable by " (count(total.actions, "action")) " in the latest plans." }
                 @else { "There is no plan yet." }
             }
             @if !total.partial.is_empty() {
@@ -66,12 +65,7 @@ fn size(bytes: Option<i64>) -> String {
 
 fn target_row(target: &TargetView) -> Markup {
     let (base, plan) = (base_of(&target.name), target.plan.as_ref());
-    let system = match target.system {
-        System::Pulsar => "Pulsar",
-        System::Bookkeeper => "BookKeeper",
-        System::Hedwig => "Hedwig",
-        System::JetStream => "JetStream",
-    };
+
     let state = match target.state {
         TargetState::Unknown => "unknown",
         TargetState::Planning => "planning",
@@ -80,7 +74,7 @@ fn target_row(target: &TargetView) -> Markup {
     html! {
         tr {
             td class="word" data-label="Target" { a href={ (base) "/" } { (target.name) } }
-            td class="word" data-label="System" { (system) }
+            td class="word" data-label="System" { (target.system.title) }
             td data-label="State" {
                 @if target.state == TargetState::Unknown { span class="tag bad" { (state) } } @else { (tag(state)) }
             }
@@ -105,11 +99,11 @@ fn target_row(target: &TargetView) -> Markup {
 }
 
 /// The page and the text of each condition.
-fn conditions(attention: &Attention, system: System) -> Vec<(&'static str, String)> {
+fn conditions(attention: &Attention, system: &'static Profile) -> Vec<(&'static str, String)> {
     let Attention { stopped, marked, dead_letters, damaged } = *attention;
     let dead = match dead_letters {
         Some(0) => None,
-        Some(dead) => Some(count(dead, "dead letter", "dead letters")),
+        Some(dead) => Some(count(dead, "dead letter")),
         None => Some("Dead letters cannot be read".to_owned()),
     };
     let all = [

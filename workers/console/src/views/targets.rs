@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_events::Verdict;
-use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
@@ -52,7 +51,7 @@ pub(crate) struct TargetView {
     pub(crate) name: String,
     /// `pulsar`, `bookkeeper`, `hedwig` or `jetstream`.
     #[schemars(with = "String")]
-    pub(crate) system: System,
+    pub(crate) system: &'static Profile,
     /// The target's state.
     pub(crate) state: TargetState,
     /// Why the state is `unknown`.

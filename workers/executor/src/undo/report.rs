@@ -1,13 +1,9 @@
 //! The result of an undo, for the operator and the audit log.
 
-
-use serde::{Serialize};
-use trimtab_events::{Candidate, Decision, Log, Outcome, SubscriberCandidate};
-use trimtab_events::internal::{FromJson};
+use serde::Serialize;
+use trimtab_events::internal::FromJson;
+use trimtab_events::{Candidate, Log, Outcome, SubscriberCandidate};
 use trimtab_targets::{Effect, Inventory, Undo};
-
-
-
 
 /// What became of the messages that an action released. Only JetStream restores a position without its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -22,17 +18,17 @@ pub enum Messages {
 /// The result of an undo.
 #[derive(Debug, Clone, Serialize)]
 pub struct UndoReport {
-/// Whether everything is restored.
-pub done: bool,
-/// Whether the metadata does not show that yet.
-pub pending: bool,
-/// Details from the target.
-pub notes: Vec<String>,
-/// Why nothing was changed.
-pub skipped: Option<String>,
-/// `None` unless the log is a stream.
-#[serde(skip_serializing_if = "Option::is_none")]
-pub messages: Option<Messages>,
+    /// Whether everything is restored.
+    pub done: bool,
+    /// Whether the metadata does not show that yet.
+    pub pending: bool,
+    /// Details from the target.
+    pub notes: Vec<String>,
+    /// Why nothing was changed.
+    pub skipped: Option<String>,
+    /// `None` unless the log is a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages: Option<Messages>,
 }
 
 fn first_sequence(log: &SubscriberCandidate) -> Option<u64> {
@@ -60,8 +56,4 @@ impl UndoReport {
         let done = skipped.is_none() && matches!(messages, None | Some(Messages::Kept));
         UndoReport { done, pending: effect.pending, notes: effect.notes, skipped, messages }
     }
-
-
-
-
 }

@@ -1,36 +1,35 @@
 //! Reads a plan file. Every field outside `annotations` may restrict the actions, so an unknown one is refused.
 
-use std::path::{Path};
+use std::path::{Path, PathBuf};
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
-use serde_json::value::{RawValue};
-use trimtab_events::{PLAN_FORMAT, PlanDocument, PlanItem};
-use trimtab_events::internal::{FromJson};
+use serde_json::value::RawValue;
+use trimtab_events::internal::FromJson;
 use trimtab_events::internal::input::{Cause, Input, InputError};
-
-
-
-
-
-
-
+use trimtab_events::{PLAN_FORMAT, PlanDocument, PlanItem};
 
 /// Reads a plan from a file or a pipe.
 pub fn read_plan(file: &Path) -> Result<PlanDocument, ReadError> {
-parse(&Input::Plan.read_text(file)?).map_err(|e| ReadError::Content(file.to_owned(), e)) }
+    parse(&Input::Plan.read_text(file)?).map_err(|e| ReadError::Content(file.to_owned(), e))
+}
 
 /// A plan file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-/// The file cannot be read as text.
-#[error(transparent)] File(#[from] InputError),
-/// The text is not a plan that this release can execute.
-#[error("{0} {1}")] Content(PathBuf, #[source] PlanError), }
+    /// The file cannot be read as text.
+    #[error(transparent)]
+    File(#[from] InputError),
+    /// The text is not a plan that this release can execute.
+    #[error("{0} {1}")]
+    Content(PathBuf, #[source] PlanError),
+}
 
 impl ReadError {
-/// Whether the content is at fault, and not the access to it.
-pub fn is_invalid(&self) -> bool { !matches!(self, ReadError::File(InputError { cause: Cause::Io(_), .. })) } }
-
+    /// Whether the content is at fault, and not the access to it.
+    pub fn is_invalid(&self) -> bool {
+        !matches!(self, ReadError::File(InputError { cause: Cause::Io(_), .. }))
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {

@@ -133,7 +133,10 @@ impl PlanSession {
         if configs.iter().any(ProcessConfig::wakes_namespaces)
             && let Err(e) = wiring::create_local_store(&configs[0])
         {
-            terminal::warn(format!("if this scan is killed, the namespace that it reads is not released: {e:#}"));
+            terminal::warn(format!(
+                "if this scan is killed, the namespace that it reads is not released: {}",
+                describe_error(&e)
+            ));
         }
         let (root, writes_history) = open_store(&configs[0], remember).await.context("cannot read the protections")?;
         Ok(PlanSession { root, remember, writes_history, stop: stop.clone() })
@@ -195,7 +198,7 @@ async fn open_store(config: &ProcessConfig, remember: bool) -> anyhow::Result<(P
     if remember {
         match open(StoreAccess::Exclusive).await {
             Err(e) if !config.has_shared_store() => {
-                terminal::warn(format!("this scan is not added to the history: {e:#}"))
+                terminal::warn(format!("this scan is not added to the history: {}", describe_error(&e)))
             }
             opened => return Ok((opened?, true)),
         }

@@ -9,16 +9,17 @@ use serde_json::{Value, json};
 use trimtab_audit::internal::{IN_PROGRESS, find_records, list_actions};
 use trimtab_bus::Role;
 use trimtab_events::internal::input::Input;
-use trimtab_events::internal::show_freed;
+use trimtab_events::internal::{count, show_freed};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, kind_name};
 use trimtab_runtime::journal::{self, Record, Tail};
 
 use super::args::{ArchiveCommand, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
 use super::table::{print, table};
-use super::text::{count, strip_code};
-use super::{Context, Exit, Usage, roles};
-use crate::config::{System, show_bytes};
+use super::text::strip_code;
+use super::{Context, Exit, roles};
+use crate::config::show_bytes;
+use crate::error::Usage;
 
 pub(crate) async fn audit(context: &Context, args: AuditArgs) -> anyhow::Result<Exit> {
     match args.command {
@@ -57,7 +58,7 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
     if let Some(file) = &file.file {
         return Ok(vec![Input::AuditLog.seekable_file(file)?]);
     }
-    let directory = super::runtime::audit_directory(&context.global.process_config()?)?;
+    let directory = crate::wiring::audit_directory(&context.global.process_config()?)?;
     if directory.try_exists().is_ok_and(|exists| !exists) {
         anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
     }
@@ -93,10 +94,10 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
         let when = timestamp(action.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
         let bytes = action.bytes.and_then(|bytes| show_freed(bytes, action.storage.as_slice(), show_bytes));
         let bytes = bytes.unwrap_or_else(|| "unknown".to_owned());
-        let (freed, bytes) = match System::of_subject(&action.subject) {
+        let (freed, bytes) = match Profile::of_subject(&action.subject).map(|system| system.storage) {
             _ if action.is_compaction => ("-".to_owned(), bytes),
-            Some(System::Hedwig) => (action.freed.to_string(), "unknown".to_owned()),
-            Some(System::JetStream) => ("-".to_owned(), bytes),
+            Some(Storage::UnsizedLedgers) => (action.freed.to_string(), "unknown".to_owned()),
+            Some(Storage::Messages) => ("-".to_owned(), bytes),
             _ => (action.freed.to_string(), bytes),
         };
         let status = if action.status == IN_PROGRESS { "in progress" } else { &action.status }.to_owned();

@@ -50,7 +50,7 @@ async fn report_on_files(config: &ProcessConfig, args: &DiskArgs) -> anyhow::Res
     if has_full_directory(&listing.space()?) {
         eprintln!("warning: a disk of bookie {} is full; stop the bookie, add space, then start it", listing.id());
         if let Err(e) = remember_full_disk(config, &listing).await {
-            eprintln!("warning: `trimtab disk compact` will not know that the disk was full: {e:#}");
+            eprintln!("warning: `trimtab disk compact` will not know that the disk was full: {}", describe_error(&e));
         }
     }
     let running = async {

@@ -108,7 +108,7 @@ async fn check_target(config: &ProcessConfig, system: &'static Profile) -> Vec<F
         Ok(live) => live,
         Err(e) => {
             let advice = target.connection_advice(&e).unwrap_or("check the address, the network and the credentials");
-            return vec![Finding::bad("connection", format!("{e:#}"), advice)];
+            return vec![Finding::bad("connection", describe_error(&e), advice)];
         }
     };
     let mut found = vec![match live.inventory.identity().await {
@@ -140,7 +140,7 @@ async fn check_bus(config: &ProcessConfig) -> Vec<Finding> {
                 "check that the server is running, and that the address and this role's credentials are correct";
             let upgrade = "upgrade to nats-server 2.11 or newer, or remove --nats and nats.url to run without a bus";
             let advice = if is_server_too_old(&e) { upgrade } else { advice };
-            return vec![Finding::bad("connection", format!("{e:#}"), advice)];
+            return vec![Finding::bad("connection", describe_error(&e), advice)];
         }
     };
     let Some(nats) = backends.nats else { return Vec::new() };
@@ -234,14 +234,14 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
     let mut found = vec![match rustix::fs::statvfs(directory) {
         Ok(stats) => {
             let free = stats.f_bavail.saturating_mul(stats.f_frsize);
-            let says = format!("{} free", show_bytes(i64::try_from(free).unwrap_or(i64::MAX)));
+            let message = format!("{} free", show_bytes(i64::try_from(free).unwrap_or(i64::MAX)));
             match free {
                 ..LOW_SPACE_BYTES => Finding::doubtful(
                     name,
-                    says,
+                    message,
                     "free some disk space; no action runs if the audit log cannot be written",
                 ),
-                _ => Finding::good(name, says),
+                _ => Finding::good(name, message),
             }
         }
         Err(e) => Finding::doubtful(name, e.to_string(), "check the free disk space manually"),

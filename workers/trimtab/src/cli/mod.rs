@@ -146,8 +146,7 @@ pub fn main() -> ExitCode {
         Err(e) => {
             // The reader closed the pipe, as in `trimtab plan --output json | head`.
             // A broken connection or audit log is the source of another error, and does not count.
-if e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe)
-            {
+            if e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe) {
                 return Exit::Done.into();
             }
             eprintln!("trimtab: {}", describe_error(&e));

@@ -43,8 +43,9 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let (options, limit) = resolve_options(&args).map_err(usage)?;
     let log_dirs = [&options.dirs[..], &options.optional_dirs].concat();
     args.shared.check_side_dir(&log_dirs).map_err(|e| usage(e.into()))?;
-    if let Some(ProgressStore::Folder(folder)) = progress_directory(context) {
-        check_outside_log_dirs("the state directory (--state-dir)", &folder, &log_dirs).map_err(|e| usage(e.into()))?;
+    if let Some(ProgressStore::Folder(directory)) = progress_directory(context) {
+        check_outside_log_dirs("the state directory (--state-dir)", &directory, &log_dirs)
+            .map_err(|e| usage(e.into()))?;
     }
     let stop = Stop::at(limit.map(|limit| Instant::now() + limit));
     stop_on_signals(&stop);

@@ -50,7 +50,10 @@ impl Process {
         };
         let (file, shown) = (directory.join(wiring::STORE_FILE), directory.display());
         let mut names = self.protected_only_in(&file).await.unwrap_or_else(|e| {
-            warn!("cannot check {shown} for protections that were stored without --config: {e:#}; repair or remove it");
+            warn!(
+                "cannot check {shown} for protections that were stored without --config: {}; repair or remove it",
+                describe_error(&e)
+            );
             Vec::new()
         });
         names.retain(|name| Pattern::parse(name).is_ok());

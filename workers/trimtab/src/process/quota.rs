@@ -26,7 +26,7 @@ impl Process {
             member = format!("{member}.{}", self.config.target());
         }
         let rate = self.config.limits.metadata_rate;
-        let metadata: Arc<dyn Limited> = Arc::new(Paced { pace: live.pace.clone(), limit: rate });
+        let metadata: Arc<dyn Limited> = Arc::new(Paced { pace: live.limiter.clone(), limit: rate });
         let mut all = if rate > 0.0 { vec![("metadata", metadata)] } else { Vec::new() };
         all.extend(live.calls.iter().filter(|_| calls).cloned());
         for (what, limited) in all {

@@ -26,13 +26,13 @@ pub(super) fn require_store(config: &ProcessConfig, why: &str) -> Result<(), Usa
 }
 
 /// Connects to the stores of the Pulsar cluster.
-pub(super) async fn stores(config: &ProcessConfig, pace: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
+pub(super) async fn stores(config: &ProcessConfig, limiter: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
     let (local, access) = (config.pulsar.metadata.as_deref(), config.pulsar.zk());
-    let mut stores = Stores::new(connect(config, local, access, "pulsar", pace.clone()).await?);
+    let mut stores = Stores::new(connect(config, local, access, "pulsar", limiter.clone()).await?);
     let local = StoreAddress::parse(stores.local().servers())?;
     let separate = |address: Option<StoreAddress>| address.filter(|address| !address.is_same_store(&local));
     let open = |address: StoreAddress| async move {
-        connect(config, Some(&address.to_string()), access, "pulsar", pace.clone()).await
+        connect(config, Some(&address.to_string()), access, "pulsar", limiter.clone()).await
     };
     let configuration = config.pulsar.configuration_metadata.as_deref().map(StoreAddress::parse).transpose();
     if let Some(address) = separate(configuration.map_err(|e| Usage(e.to_string()))?) {
@@ -60,8 +60,8 @@ pub(super) async fn connect_single(
     access: ZkAccess<'_>,
     system: &str,
 ) -> anyhow::Result<(Zk, Arc<RateLimiter>)> {
-    let pace = rate_limiter(config)?;
-    Ok((connect(config, address, access, system, pace.clone()).await?, pace))
+    let limiter = rate_limiter(config)?;
+    Ok((connect(config, address, access, system, limiter.clone()).await?, limiter))
 }
 
 async fn connect(
@@ -69,7 +69,7 @@ async fn connect(
     address: Option<&str>,
     access: ZkAccess<'_>,
     system: &str,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
 ) -> anyhow::Result<Zk> {
     let address = address.ok_or_else(|| {
         let example = if system == "pulsar" { "zk://host:port or http://host:port" } else { "hedwig+zk://host:port" };
@@ -84,7 +84,7 @@ async fn connect(
         session_timeout,
         ..ZkOptions::default()
     };
-    Ok(Zk::connect(connection, options, pace).await?)
+    Ok(Zk::connect(connection, options, limiter).await?)
 }
 
 fn apply_credentials(connection: &mut Connection, access: ZkAccess<'_>) -> anyhow::Result<()> {

@@ -85,7 +85,7 @@ pub(crate) struct ConnectedTarget {
     pub(crate) inventory: Arc<dyn Inventory>,
     pub(crate) act: Arc<dyn Act>,
     /// The rate limiter for metadata operations.
-    pub(crate) pace: Arc<RateLimiter>,
+    pub(crate) limiter: Arc<RateLimiter>,
     /// The limiters for calls to brokers or hubs. Each name is part of its quota's key in the store.
     pub(crate) calls: Vec<(&'static str, Arc<dyn Limited>)>,
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_events::PlanItem;
+use trimtab_events::internal::count;
 use trimtab_events::names::group_of;
 
 use super::{Advice, add_new};
-use crate::wording::count;
 
 /// The number of namespaces that are shown with their commands.
 const MAX_NAMESPACES: usize = 10;

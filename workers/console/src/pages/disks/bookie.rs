@@ -76,7 +76,7 @@ fn facts(bookie: &BookieDiskView, now_ms: i64) -> Markup {
             @if !bookie.report.omitted.is_empty() {
                 dt { "Abridged lists" }
                 dd {
-                    @for (list, n) in &bookie.report.omitted { code { (list) } " lacks " (count(*n, "item", "items")) ". " }
+                    @for (list, n) in &bookie.report.omitted { code { (list) } " lacks " (count(*n, "item")) ". " }
                     "Run " code { "trimtab disk --output json" } " on the bookie for the full report."
                 }
             }

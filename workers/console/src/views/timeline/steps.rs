@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use trimtab_events::internal::show_freed;
+use trimtab_events::internal::{count, show_freed};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::internal::audit::{AuditEvent, IntentView, OutcomeView, StateView, compaction_of};
 use trimtab_runtime::journal::{Record, RecordKind};
 
 use super::{Fact, Step};
-use crate::terms::{Terms, count};
+use crate::terms::Terms;
 
 const UNKNOWN_SIZE: &str = "unknown size";
 
@@ -41,7 +41,7 @@ fn ledgers(ids: Option<Vec<i64>>) -> String {
     match ids {
         None => "unknown ledgers".to_owned(),
         Some(ids) if ids.is_empty() => "no ledgers".to_owned(),
-        Some(ids) => format!("{}: {}", count(ids.len() as u64, "ledger", "ledgers"), list(ids)),
+        Some(ids) => format!("{}: {}", count(ids.len() as u64, "ledger"), list(ids)),
     }
 }
 

@@ -98,7 +98,7 @@ fn unpack(directory: &Path) -> anyhow::Result<(ProcessConfig, ConnectedTarget)> 
     let live = ConnectedTarget {
         inventory,
         act: Arc::new(NoBrokers),
-        pace: Arc::new(RateLimiter::new(0.0)?),
+        limiter: Arc::new(RateLimiter::new(0.0)?),
         calls: Vec::new(),
     };
     Ok((config, live))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use futures::FutureExt;
 use tracing::warn;
+use trimtab_console::internal::{MemberTarget, start_group};
 use trimtab_console::{ConsoleGroup, GroupParts, GroupTarget};
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
@@ -33,19 +34,20 @@ impl Deployment {
         if let [only] = self.targets.as_slice() {
             return Ok(Some(trimtab_console::routes(only.started().await.start_console(&options, access, None)?)));
         }
-        let describe = |Target { process, .. }: &Target| GroupTarget {
+        let describe = |Target { process, .. }: &Target| MemberTarget {
             name: process.config.target().to_owned(),
             system: process.config.system,
             cluster: process.config.cluster().to_owned(),
         };
-        let group = ConsoleGroup::start(GroupParts {
-            targets: self.targets.iter().map(describe).collect(),
+        let parts = GroupParts {
+            targets: Vec::new(),
             folder: root.console_directory()?,
             audit: wiring::audit_directory(&root.config)?,
             access,
             clock: root.clock.clone(),
             stop: root.stop.clone(),
-        })?;
+        };
+        let group = start_group(self.targets.iter().map(describe).collect(), parts)?;
         for target in &self.targets {
             let (stop, joining) =
                 (root.stop.clone(), join_when_started(target.clone(), group.clone(), options.clone()));

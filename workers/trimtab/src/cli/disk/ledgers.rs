@@ -105,7 +105,8 @@ async fn load_policy(config: &ProcessConfig, table: &mut LedgerTable) -> anyhow:
         Err(e) if config.pulsar.ask_brokers => return Err(e.context("cannot read the protections; omit --ask-brokers")),
         Err(e) => {
             table.add_warning(format!(
-                "cannot read the protections, so protected data may be shown as trimmable: {e:#}"
+                "cannot read the protections, so protected data may be shown as trimmable: {}",
+                describe_error(&e)
             ));
             (policy, None)
         }
@@ -117,8 +118,10 @@ fn name_deleted_ledgers(config: &ProcessConfig, table: &mut LedgerTable) {
     let files = wiring::audit_directory(config).ok().and_then(|directory| journal::list_files(&directory).ok());
     for file in files.unwrap_or_default() {
         let read = journal::read(&file, |record| {
-            if record.kind == RecordKind::Outcome && record.body["target"] == config.target() {
-                for id in record.body["freed"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_i64) {
+            if let AuditEvent::Outcome(outcome) = AuditEvent::of(&record)
+                && target_of(&record) == Some(config.target())
+            {
+                for id in outcome.freed().unwrap_or_default() {
                     name_ledger(table, id, &record.subject);
                 }
             }

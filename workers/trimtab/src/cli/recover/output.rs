@@ -168,7 +168,7 @@ fn print_dir(dir: &DirReport, check: bool) {
     for warning in &dir.warnings {
         println!("  {warning}");
     }
-    if let Some(folder) = &dir.cut_folder {
-        println!("  the removed data is saved in {}", folder.display());
+    if let Some(directory) = &dir.cut_folder {
+        println!("  the removed data is saved in {}", directory.display());
     }
 }

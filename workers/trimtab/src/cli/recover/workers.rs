@@ -27,7 +27,7 @@ const PUBLISH_CONCURRENCY: usize = 64;
 
 impl SharedArgs {
     pub(crate) fn check_side_dir(&self, log_dirs: &[PathBuf]) -> trimtab_recovery::Result<()> {
-        self.side_dir.as_ref().map_or(Ok(()), |folder| check_outside_log_dirs("--side-dir", folder, log_dirs))
+        self.side_dir.as_ref().map_or(Ok(()), |directory| check_outside_log_dirs("--side-dir", directory, log_dirs))
     }
 
     /// The lanes (work queues) of the log directories that a broker has used.

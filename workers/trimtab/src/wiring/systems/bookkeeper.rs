@@ -23,9 +23,9 @@ impl Target for BookkeeperSettings {
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
-            let (inventory, pace) = ledger_inventory(config).await?;
+            let (inventory, limiter) = ledger_inventory(config).await?;
             let act = Arc::new(LedgerAct::new(inventory.clone()));
-            Ok(ConnectedTarget { inventory, act, pace, calls: Vec::new() })
+            Ok(ConnectedTarget { inventory, act, limiter, calls: Vec::new() })
         }
         .boxed()
     }
@@ -67,11 +67,11 @@ pub(crate) async fn ledger_inventory(
     config: &ProcessConfig,
 ) -> anyhow::Result<(Arc<LedgerInventory>, Arc<RateLimiter>)> {
     require_store(config, "finding orphan ledgers needs the list of all ledgers in BookKeeper")?;
-    let pace = rate_limiter(config)?;
+    let limiter = rate_limiter(config)?;
     // Revalidation uses its own sessions, under the same rate limit.
-    let (scan, revalidation) = (stores(config, &pace).await?, stores(config, &pace).await?);
+    let (scan, revalidation) = (stores(config, &limiter).await?, stores(config, &limiter).await?);
     let inventory = LedgerInventory::with_stores(scan, revalidation, ledger_options(config)?);
-    Ok((Arc::new(inventory.exclusive(config.bookkeeper.exclusive)), pace))
+    Ok((Arc::new(inventory.exclusive(config.bookkeeper.exclusive)), limiter))
 }
 
 /// The root of the ledgers, and the other systems that may reference them.

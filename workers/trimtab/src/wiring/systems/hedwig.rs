@@ -89,7 +89,7 @@ async fn connect_region(config: &ProcessConfig) -> anyhow::Result<ConnectedTarge
         );
     }
     let region = &config.hedwig;
-    let (zk, pace) = metadata::connect_single(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
+    let (zk, limiter) = metadata::connect_single(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
     let inventory = Arc::new(HedwigInventory::new(zk, hedwig_settings(config)));
     let tls = match (&region.ca_file, region.trust_anyone) {
         (Some(_), true) => {
@@ -106,7 +106,7 @@ async fn connect_region(config: &ProcessConfig) -> anyhow::Result<ConnectedTarge
     let (attaches, acquires) = act.limits();
     let acquires = Arc::new(Paced { pace: acquires.clone(), limit });
     let calls: Vec<(_, Arc<dyn Limited>)> = vec![("attaches", attaches.clone()), ("acquires", acquires)];
-    Ok(ConnectedTarget { inventory, act, pace, calls })
+    Ok(ConnectedTarget { inventory, act, limiter, calls })
 }
 
 fn client_options(config: &ProcessConfig) -> (HubOptions, hedwig::ActOptions) {

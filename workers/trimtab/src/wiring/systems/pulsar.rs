@@ -41,10 +41,10 @@ impl Target for PulsarSettings {
             if config.pulsar.reads_admin_api() {
                 return connect_through_brokers(config, options).await;
             }
-            let PulsarClients { inventory, admin, binary, pace } = connect_pulsar(config, journal).await?;
+            let PulsarClients { inventory, admin, binary, limiter } = connect_pulsar(config, journal).await?;
             let calls = call_limits(&admin);
             let act = Arc::new(PulsarAct::new(admin, binary, inventory.clone(), options));
-            Ok(ConnectedTarget { inventory, act, pace, calls })
+            Ok(ConnectedTarget { inventory, act, limiter, calls })
         }
         .boxed()
     }
@@ -159,14 +159,14 @@ fn call_limits(admin: &Admin) -> Vec<(&'static str, Arc<dyn Limited>)> {
 }
 
 async fn connect_through_brokers(config: &ProcessConfig, options: ActOptions) -> anyhow::Result<ConnectedTarget> {
-    let pace = metadata::rate_limiter(config)?;
+    let limiter = metadata::rate_limiter(config)?;
     let (admin, binary) = brokers::build_clients(config)?;
-    let inventory = Arc::new(BrokerInventory::new(admin.clone(), pulsar_settings(config)?, pace.clone()));
+    let inventory = Arc::new(BrokerInventory::new(admin.clone(), pulsar_settings(config)?, limiter.clone()));
     // A wrong address fails here, as it does for ZooKeeper.
     inventory.identity().await?;
     let calls = call_limits(&admin);
     let act = Arc::new(PulsarAct::through_brokers(admin, binary, inventory.clone(), options));
-    Ok(ConnectedTarget { inventory, act, pace, calls })
+    Ok(ConnectedTarget { inventory, act, limiter, calls })
 }
 
 /// The inventory and the broker clients of a Pulsar cluster.
@@ -174,7 +174,7 @@ pub(crate) struct PulsarClients {
     pub(crate) inventory: Arc<PulsarInventory>,
     admin: Arc<Admin>,
     binary: Arc<Binary>,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
 }
 
 /// Connects to the metadata store of the configured Pulsar cluster.
@@ -183,8 +183,8 @@ pub(crate) async fn connect_pulsar(
     journal: Option<Arc<Journal>>,
 ) -> anyhow::Result<PulsarClients> {
     metadata::require_store(config, "a snapshot needs the raw metadata nodes")?;
-    let pace = metadata::rate_limiter(config)?;
-    let stores = metadata::stores(config, &pace).await?;
+    let limiter = metadata::rate_limiter(config)?;
+    let stores = metadata::stores(config, &limiter).await?;
     let (admin, binary) = brokers::build_clients(config)?;
     let ask = match (config.pulsar.ask_brokers, journal) {
         (true, Some(journal)) => Some(Arc::new(BrokerQueries { admin: admin.clone(), journal }) as Arc<dyn AskBrokers>),
@@ -203,7 +203,7 @@ pub(crate) async fn connect_pulsar(
         }
     }
     let inventory = Arc::new(inventory);
-    Ok(PulsarClients { inventory, admin, binary, pace })
+    Ok(PulsarClients { inventory, admin, binary, limiter })
 }
 
 /// The configured broker settings, which cannot be read from the metadata.

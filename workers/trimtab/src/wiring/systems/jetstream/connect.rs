@@ -23,7 +23,7 @@ pub(super) async fn connect_accounts(config: &ProcessConfig) -> anyhow::Result<C
                 .to_owned(),
         )
     })?;
-    let pace = metadata::rate_limiter(config)?;
+    let limiter = metadata::rate_limiter(config)?;
     let default_account = [AccountSettings::default()];
     let configured =
         if config.jetstream.accounts.is_empty() { &default_account } else { config.jetstream.accounts.as_slice() };
@@ -42,13 +42,13 @@ pub(super) async fn connect_accounts(config: &ProcessConfig) -> anyhow::Result<C
         let opened = Account::open(into_wire(shared), dial, account.name.clone(), domain.as_deref()).await;
         accounts.push(opened.with_context(|| format!("cannot open an account at {}", SecretUrl::new(url)))?);
     }
-    let inventory = JetStreamInventory::new(accounts, pace.clone()).map_err(|e| Usage(e.to_string()))?;
+    let inventory = JetStreamInventory::new(accounts, limiter.clone()).map_err(|e| Usage(e.to_string()))?;
     let (policy, target) = (config.policy()?.with_aliases(inventory.aliases()), config.target().to_owned());
     let ages_out: MaxAgeLookup = Arc::new(move |log| policy.age_to_read(&target, log));
     let inventory = Arc::new(inventory.with_ages(ages_out));
     let times = ActionTimings { probe: config.jetstream.probe, ..ActionTimings::default() };
     let act = Arc::new(JetStreamAct::new(inventory.clone(), times));
-    Ok(ConnectedTarget { inventory, act, pace, calls: Vec::new() })
+    Ok(ConnectedTarget { inventory, act, limiter, calls: Vec::new() })
 }
 
 fn into_wire(connection: Connection) -> NatsConnection {

@@ -68,20 +68,20 @@ import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
  *   lock PATH USER:PASSWORD                  restricts a node to this user
  *   get PATH    stat PATH    put PATH [BASE64]    ls PATH    rm PATH
  */
-public final class HedwigHands {
+public final class HedwigDriver {
     private final String hub;
     private final String zkAddress;
     private final Map<Boolean, Client> clients = new HashMap<>();
     private final Map<String, Online> online = new HashMap<>();
     private ZooKeeper zk;
 
-    private HedwigHands(String[] args) {
+    private HedwigDriver(String[] args) {
         hub = args[0];
         zkAddress = args[1];
     }
 
     public static void main(String[] args) throws Exception {
-        CommandLoop.serve(new HedwigHands(args)::run);
+        CommandLoop.serve(new HedwigDriver(args)::run);
     }
 
     /** A command's positional arguments and options. */
