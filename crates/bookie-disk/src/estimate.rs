@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use trimtab_events::{CauseBytes, DiskCause, DiskReport};
 use trimtab_target_api::bookie::Bookie;
+use trimtab_target_api::internal::EntryLogUsage;
 
 /// The next step when an estimate is not enough.
 pub const MEASURE: &str = "run `trimtab disk --ledger-dir DIR` on the bookie's host";

@@ -9,7 +9,8 @@
 //!
 //! Sources: `DefaultEntryLogger`, `DirectEntryLogger` and `GarbageCollectorThread` of BookKeeper 4.17.
 //!
-//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility.
+//! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
+//! `internal` module is unsupported.
 
 mod advice;
 mod bookie;
@@ -19,6 +20,8 @@ mod entry_log;
 mod error;
 mod estimate;
 mod forecast;
+#[doc(hidden)]
+pub mod internal;
 mod ledger_sizes;
 mod listing;
 mod report;

@@ -83,6 +83,7 @@ pub fn count(number: impl Display, noun: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::count;
 
     #[test]
     fn only_one_is_singular() {

@@ -33,3 +33,16 @@ fn factor() -> u32 {
     });
     *FACTOR
 }
+
+/// The sealed entry logs of a bookie, as each directory's last garbage collection found them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EntryLogUsage {
+    /// The number of entry logs. It is 0 until the first garbage collection.
+    pub logs: u64,
+    /// Their bytes that belong to existing ledgers.
+    pub live_bytes: u64,
+    /// Their live and dead bytes. BookKeeper reports this since 4.18.
+    pub total_bytes: Option<u64>,
+    /// The number of ledger directories that contribute to these figures.
+    pub directories: usize,
+}

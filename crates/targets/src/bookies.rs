@@ -20,6 +20,7 @@ use trimtab_target_api::{Class, Result, TargetError};
 
 pub use self::client::BookieClient;
 pub use self::hosts::HostPattern;
+#[doc(inline)]
 pub use self::metrics::EntryLogUsage;
 use self::transport::Transport;
 use crate::stores::Stores;

@@ -2,7 +2,10 @@
 
 #![allow(clippy::disallowed_types, reason = "released signatures")]
 
+use std::sync::Arc;
+
 use trimtab_runtime::config::System;
+use trimtab_runtime::worker::Failure;
 
 use crate::config::ConsoleConfig;
 use crate::group::MemberTarget;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
 use trimtab_state::internal::{ClusterTag, Owner, TargetCluster};

@@ -10,6 +10,7 @@ use axum::Router;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 

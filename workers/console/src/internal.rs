@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
 
 pub use crate::group::MemberTarget;

@@ -56,6 +56,7 @@ use trimtab_bus::Bus;
 use trimtab_events::Scope;
 use trimtab_executor::Executor;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::worker::{Failure, Publisher};

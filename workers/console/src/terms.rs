@@ -1,5 +1,7 @@
 //! Describes resources and amounts in the terms of the target system.
 
+use trimtab_events::internal::count;
+use trimtab_runtime::internal::systems::{Profile, Storage};
 use trimtab_runtime::values::show_bytes;
 
 /// The vocabulary of one system. The default is Pulsar's.

@@ -5,7 +5,7 @@ mod report;
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use trimtab_events::internal::load::LoadEffects;
@@ -17,8 +17,7 @@ use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
 use trimtab_target_api::internal::last_check::LastCheck;
-use trimtab_target_api::{Act, Inventory};
-use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
+use trimtab_target_api::{Act, Class, Effect, Inventory, Mode, Permit, Record, Skipped, TargetError};
 
 pub use self::past_action::{NoAction, PastAction};
 pub use self::report::{Messages, UndoReport};

@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use trimtab_console::Console;
+use trimtab_runtime::internal::systems::PULSAR;
 use trimtab_runtime::openmetrics;
 use trimtab_runtime::telemetry::Telemetry;
 use trimtab_runtime::worker::Failure;

@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 use trimtab_bus::Bus;
 use trimtab_executor::internal::Namespaces;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::internal::systems::BOOKKEEPER;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::worker::Publisher;
@@ -29,6 +30,7 @@ use trimtab_state::protections::ProtectionService;
 use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
+use uuid::Uuid;
 
 use self::protections::SingleScan;
 pub(crate) use self::protections::{guarded_target, open_guard};

@@ -20,10 +20,18 @@ use trimtab_events::{
     Aged, Candidate, Decision, JetStreamStream, Log, Scope, StreamOwner, StreamRetention, SubscriberCandidate,
 };
 use trimtab_policy::Policy;
+use trimtab_runtime::clock::Clock;
 use trimtab_runtime::internal::systems::{Profile, Storage};
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_target_api::{Act, Effect, Inventory, Item, Permit, ReadsOf, Record, Result, Shard};
+use trimtab_targets::RateLimiter;
 
+use crate::config::ProcessConfig;
 use crate::config::sections::Section;
+use crate::config::types::InputPath;
+use crate::wiring::ConnectedTarget;
+use crate::wiring::prompt::Prompter;
 use crate::wiring::systems::Target;
 
 const SPOOL: &Profile = &Profile {

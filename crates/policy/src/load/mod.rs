@@ -29,6 +29,9 @@ pub use crate::unevaluated::NOT_WOKEN;
 /// The reason code of a topic that is not known to be harmless to load.
 pub const UNSAFE_LOAD: &str = "unsafe-load";
 
+/// The input of such a reason that has its message without the topic's size, so that topics can be grouped by it.
+pub const SHARED_CAUSE: &str = "cause";
+
 fn refuse<T>(message: String) -> Result<T, Ruled> {
     Err((Verdict::Report, reason(UNSAFE_LOAD, message)))
 }
@@ -80,9 +83,9 @@ pub fn admit(
         // A mark loads nothing, but must not announce an action that would be refused.
         Ok(effects) if effects == LoadEffects::default() || decision.verdict == Verdict::Mark => {}
         Ok(effects) => decision.reasons.push(effects.to_reason(effects::describe(&effects))),
-        Err((verdict, mut why)) => {
-            why.says += &format!(" (the {} would free {})", decision.verdict, count(decision.bytes, "byte"));
-            withdraw(decision, verdict, vec![why]);
+        Err((verdict, why)) => {
+            let size = format!("the {} would free {}", decision.verdict, count(decision.bytes, "byte"));
+            withdraw(decision, verdict, vec![with_size(why, &size)]);
         }
     }
 }
@@ -110,13 +113,16 @@ pub fn explain_unread(
 pub fn report_left_over(decision: &mut Decision, topic: &LedgerCandidate, why: &Reason) {
     let is_kept = crate::protection_of(decision.verdict, &decision.reasons).is_some();
     if topic.class == TopicClass::User && topic.ledgers.present().is_some() && !is_kept {
-        let size = count(TopicState::of_topic(topic).bytes, "byte");
-        withdraw(
-            decision,
-            Verdict::Report,
-            vec![reason(UNSAFE_LOAD, format!("{} (the topic has at least {size})", why.says))],
-        );
+        let size = format!("the topic has at least {}", count(TopicState::of_topic(topic).bytes, "byte"));
+        withdraw(decision, Verdict::Report, vec![with_size(reason(UNSAFE_LOAD, &why.says), &size)]);
     }
+}
+
+fn with_size(mut why: Reason, size: &str) -> Reason {
+    if why.rule == UNSAFE_LOAD {
+        why.inputs.insert(SHARED_CAUSE.into(), why.says.clone().into());
+    }
+    Reason { says: format!("{} ({size})", why.says), ..why }
 }
 
 fn withdraw(decision: &mut Decision, verdict: Verdict, reasons: Vec<Reason>) {

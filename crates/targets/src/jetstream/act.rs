@@ -12,7 +12,7 @@
 //! From before step 1 until after step 4, trimtab also subscribes to the consumer's pull and acknowledgement subjects,
 //! if it has the permission. This detects pulls that are too short to appear in the consumer's state.
 //!
-//! A race remains between the final check and the request (measured in `docs/benchmarks.md`). A client that returns then
+//! A race remains between the final check and the request (measured by `bench window`). A client that returns then
 //! waits for the pause to end and continues after the skipped messages. If its traffic was seen, the outcome says so. A
 //! crash at any step leaves only a pause, which expires.
 //!

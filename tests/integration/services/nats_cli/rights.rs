@@ -61,7 +61,7 @@ const STREAMS: [&str; 18] = [
     "KV_tt_disks",
 ];
 
-/// Every family of subjects, in the order of docs/security.md.
+/// Every family of subjects.
 fn publishes() -> Vec<Operation> {
     let mut all = Vec::new();
     // Events.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use trimtab::api::{ErrorKind, Status};
+use trimtab_tests::eventually;
+use trimtab_tests::time::let_pass_async;
 
 use super::fixture::Fixture;
 
@@ -14,10 +16,10 @@ async fn configure(fixture: &Fixture, directory: &Path, rule: &str) -> std::path
     let (file, url) = (directory.join("trimtab.toml"), fixture.rig.url());
     let text = format!(
         "state_dir = 'state'\ncaps.max_share = 1.0\n[targets.prod]\nsystem = 'jetstream'\njetstream.url = '{url}'\n\
-         jetstream.probe = '4s'\nrules = [{{ allow_unguarded = true, {rule} }}]"
+         jetstream.probe = '8s'\nrules = [{{ allow_unguarded = true, {rule} }}]"
     );
     std::fs::write(&file, text).unwrap();
-    tokio::time::sleep(Duration::from_millis(2100)).await;
+    let_pass_async(Duration::from_millis(2100)).await;
     file
 }
 
@@ -45,7 +47,7 @@ pub(crate) async fn dropped_apply_ends_cleanly_and_a_move_can_be_undone() {
     let client = Client::connect(&settings, "prod").await.unwrap();
     for _ in 0..3 {
         client.plan_and_remember(&Scope::all()).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(1100)).await;
+        let_pass_async(Duration::from_millis(1100)).await;
     }
     let plan = client.plan(&Scope::all()).await.unwrap();
     tokio::select! {
@@ -53,15 +55,10 @@ pub(crate) async fn dropped_apply_ends_cleanly_and_a_move_can_be_undone() {
         () = fixture.await_info("S", "old", "paused", true) => {}
     }
     // The dropped call keeps the state directory until its action has an outcome.
-    let again = async {
-        loop {
-            match client.apply(&plan, "second").await {
-                Err(e) if e.kind() == ErrorKind::Failed => tokio::time::sleep(Duration::from_millis(200)).await,
-                result => break result.unwrap(),
-            }
-        }
-    };
-    let outcomes = tokio::time::timeout(Duration::from_secs(120), again).await.unwrap();
+    let is_locked = |result: &Result<_>| result.as_ref().is_err_and(|e| e.kind() == ErrorKind::Failed);
+    let outcomes =
+        eventually!(async "a free state directory", client.apply(&plan, "second").await, |ended| !is_locked(ended));
+    let outcomes = outcomes.unwrap();
     let mut logged = Vec::new();
     AuditLog::open(&settings)
         .unwrap()

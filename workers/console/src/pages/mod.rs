@@ -204,7 +204,8 @@ fn feed_warnings(feed: Option<&FeedStatus>) -> Markup {
             }
             @if *unsigned > 0 {
                 p class="note warn" {
-                    (count(*unsigned, "outcome is", "outcomes are")) " not shown: not signed by a trusted executor."
+                    (count(*unsigned, "outcome")) (if *unsigned == 1 { " is" } else { " are" })
+                    " not shown: not signed by a trusted executor."
                 }
             }
             @if *missed > 0 {

@@ -118,7 +118,8 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
             }
             @if plan.unknown > 0 {
                 p class="note warn" {
-                    (count(plan.unknown, "resource was", "resources were")) " not evaluated, so more may be "
+                    (count(plan.unknown, "resource")) (if plan.unknown == 1 { " was" } else { " were" })
+                    " not evaluated, so more may be "
                     "reclaimable. " a href={ (base) "/plan" } { "The plan" } " lists each with its reason."
                 }
             }

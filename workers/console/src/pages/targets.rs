@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::values::show_bytes;
 
 use super::{EmptyQuery, Terms, count, format_time, tag};

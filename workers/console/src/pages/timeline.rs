@@ -57,10 +57,10 @@ fn step_label(step: &str) -> &str {
 }
 
 /// The label for a fact, or `None` if the fact does not apply to the system. The API keeps the released names.
-fn fact_label(name: &str, terms: Terms) -> Option<&str> {
-    Some(match name {
+fn fact_label(name: &str, terms: Terms) -> Option<String> {
+    let label = match name {
         "gone" | "predicted" if !terms.has_ledgers() => return None,
-        "topics" => terms.resources(),
+        "topics" => &terms.resources(),
         "acts" => "actions",
         "although" => "overridden limit",
         "announced" => "marked",
@@ -76,7 +76,8 @@ fn fact_label(name: &str, terms: Terms) -> Option<&str> {
         "version of the metadata" => "metadata version",
         "would free, bytes" => "would free",
         other => other,
-    })
+    };
+    Some(label.to_owned())
 }
 
 fn step_item(step: &Step, terms: Terms) -> Markup {

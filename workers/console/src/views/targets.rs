@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_events::Verdict;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 

@@ -2,12 +2,10 @@
 
 use std::path::PathBuf;
 
-use futures::future::FutureExt;
 use trimtab_events::{Outcome, Status};
-use trimtab_executor::compaction;
 use trimtab_runtime::internal::audit::AuditEvent;
 use trimtab_runtime::journal::{self, JournalError};
-use trimtab_targets::Undo;
+use trimtab_target_api::Undo;
 use uuid::Uuid;
 
 use crate::compaction::is_compaction_record;

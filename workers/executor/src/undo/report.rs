@@ -3,7 +3,7 @@
 use serde::Serialize;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Log, Outcome, SubscriberCandidate};
-use trimtab_targets::{Effect, Inventory, Undo};
+use trimtab_target_api::{Effect, Inventory, Undo};
 
 /// What became of the messages that an action released. Only JetStream restores a position without its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -2,31 +2,33 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::StreamExt;
 use tracing::Instrument;
-use trimtab_events::internal::count;
-use trimtab_events::{Decision, PlanDocument, Reason};
+use trimtab_events::{Decision, PlanDocument, PlanNotes, Reason, Verdict};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
 use trimtab_executor::internal::is_stop;
 use trimtab_runtime::clock::{Clock, timestamp};
-use trimtab_runtime::journal::{Entry, RecordKind};
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_target_api::internal::is_address;
 use trimtab_target_api::internal::last_check::CANCELLED;
+use trimtab_targets::Inventory;
+use uuid::Uuid;
 
 use super::client::other_cluster;
 use super::plan::known_bytes;
 use super::{Client, Plan, Result};
 use crate::config::{ProcessConfig, RunMode};
-use crate::error::{Usage, unless_stopped};
+use crate::error::{Interrupted, LimitExceeded, Usage, unless_stopped};
 use crate::process::Process;
-use crate::wiring;
+use crate::wiring::{self, ConnectedTarget};
 
 /// The state of an action after [`Client::apply`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,7 +183,7 @@ impl Client {
                 true => (decision, Err(Failure::Later { after: Duration::ZERO, why: Interrupted.to_string() })),
                 false => (decision, execute(&executor, decision, &publisher).await),
             };
-            let results = futures::stream::iter(plan.decisions().map(|decision| run(decision)))
+            let results = futures::stream::iter(plan.decisions().map(run))
                 .buffer_unordered(self.config.limits.acts_at_once.max(1));
             let actions = results.map(|(decision, result)| report(Progress::Ended(decision, Box::new(result))));
             process.while_store_answers(actions.collect().instrument(span)).await

@@ -1,9 +1,15 @@
 //! Reads and verifies the audit log.
 
+use std::path::PathBuf;
+
 use anyhow::Context as _;
+use trimtab_runtime::internal::audit::kind_name;
 use trimtab_runtime::journal::{self, Record};
 
 use super::{Error, Result, Settings};
+use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::terminal::warn_once;
 use crate::wiring;
 
 /// The audit log of a state directory. Its methods block, and take no lock.

@@ -1,12 +1,18 @@
 //! The handle for one target, and the threads that run its calls.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
+use tokio_util::sync::CancellationToken;
 use trimtab_target_api::internal::is_recorded_cluster;
+use trimtab_targets::Inventory;
 
 use super::{Error, Result, Settings};
+use crate::config::ProcessConfig;
 use crate::config::selection::select;
+use crate::error::{Interrupted, unless_stopped};
 use crate::wiring;
 
 /// Plans and acts on one target. It holds no connection or lock between calls.

@@ -1,9 +1,13 @@
 //! A plan and its items.
 
 use std::io::{BufWriter, Write};
+use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use trimtab_events::{PlanDocument, PlanItem, Reason, STORAGE, StorageTotals};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_scanner::internal::read_plan;
 
 use super::{Client, Error, Result, Scope};

@@ -16,9 +16,10 @@ use uuid::Uuid;
 
 use super::Client;
 use crate::config::ProcessConfig;
-use crate::error::unless_stopped;
+use crate::error::{describe_error, unless_stopped};
 use crate::process::Process;
 use crate::terminal;
+use crate::wiring::systems::target_for;
 use crate::wiring::{self, ConnectedTarget, StoreAccess};
 
 /// A live target or a snapshot.

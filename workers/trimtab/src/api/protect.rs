@@ -2,7 +2,13 @@
 
 use std::time::SystemTime;
 
+use trimtab_events::Protection;
+use trimtab_runtime::clock::Clock;
+
 use super::{Client, Result};
+use crate::config::ProcessConfig;
+use crate::error::Usage;
+use crate::process::Process;
 use crate::wiring::{self, StoreAccess};
 
 impl Client {

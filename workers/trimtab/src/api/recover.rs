@@ -1,9 +1,13 @@
 //! Recovers Kafka log directories.
 
-use std::time::Instant;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
 use trimtab_recovery::{Outcome, PartitionReport, RunReport, Stop};
 
 use super::{Error, Result};
+use crate::error::Usage;
+use crate::wiring::recovery::recovery_options;
 
 /// What [`recover`] works on.
 #[derive(Debug, Clone)]

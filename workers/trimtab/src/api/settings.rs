@@ -1,7 +1,10 @@
 //! The loaded configuration.
 
+use std::path::Path;
+
 use super::{Error, Result};
 use crate::config::{ProcessConfig, check_variables};
+use crate::terminal::warn_once;
 
 /// A configuration file, in the format that the commands read.
 #[derive(Debug, Clone)]

@@ -1,13 +1,12 @@
 //! Reverses an action.
 
 use anyhow::Context as _;
-use futures::future::FutureExt;
 use tokio_util::sync::DropGuard;
-use trimtab_events::{Decision, Outcome, Status, Verdict};
+use trimtab_events::{Decision, Status, Verdict};
 use trimtab_executor::compaction;
 use trimtab_executor::internal::{Messages, PastAction, Reversal, UndoReport};
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::journal;
+use trimtab_targets::Inventory;
 
 use super::client::other_cluster;
 use super::{AuditLog, Client, Result};

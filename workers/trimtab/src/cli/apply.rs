@@ -1,22 +1,11 @@
 //! `apply`: executes a saved plan.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use anyhow::Context as _;
-use futures::StreamExt;
-use tracing::Instrument;
 use trimtab_events::internal::{count, show_freed};
-use trimtab_events::{Decision, Outcome, PlanDocument, Status, StorageTotals, show_ledgers};
-use trimtab_executor::Executor;
-use trimtab_executor::apply::{execute, plan_span};
+use trimtab_events::{Outcome, Status, StorageTotals, show_ledgers};
 use trimtab_executor::internal::is_stop;
-use trimtab_runtime::clock::{Clock, timestamp};
-use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_scanner::plan::exceeded_limit;
+use trimtab_runtime::internal::systems::{PULSAR, Profile};
+use trimtab_runtime::worker::Failure;
 use trimtab_target_api::internal::last_check::CANCELLED;
-use trimtab_target_api::internal::{is_address, is_recorded_cluster};
 
 use super::args::ApplyArgs;
 use super::deployment::watch_start_up;
@@ -24,10 +13,8 @@ use super::text::strip_code;
 use super::{Context, Exit, table};
 use crate::api::apply::Progress;
 use crate::api::{Client, Plan};
-use crate::config::{ProcessConfig, RunMode, show_bytes};
-use crate::error::{Usage, unless_stopped};
-use crate::process::Process;
-use crate::wiring;
+use crate::config::show_bytes;
+use crate::error::LimitExceeded;
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
     let mut watchdog = Some(watch_start_up(&context.stop, Exit::Partial, None));

@@ -12,6 +12,7 @@ use trimtab_events::internal::input::Input;
 use trimtab_events::internal::{count, show_freed};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, kind_name};
+use trimtab_runtime::internal::systems::{Profile, Storage};
 use trimtab_runtime::journal::{self, Record, Tail};
 
 use super::args::{ArchiveCommand, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};

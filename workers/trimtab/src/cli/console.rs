@@ -12,11 +12,12 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use super::args::{ConsoleArgs, ConsoleCommand};
 use super::deployment::{ConsoleOptions, Deployment, PlanSource, ProcessKind, ProcessStatus, Started, watch_start_up};
 use super::selection::{snapshot_target, targets_in_scope};
-use super::{Context, Exit, roles, snapshot};
+use super::{Context, Exit, roles};
 use crate::config::{ProcessConfig, RunMode};
 use crate::error::Usage;
 use crate::process::Process;
 use crate::wiring;
+use crate::wiring::systems::target_for;
 
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8222);
 

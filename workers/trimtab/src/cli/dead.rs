@@ -7,7 +7,7 @@ use trimtab_runtime::clock::timestamp;
 
 use super::args::{DeadArgs, DeadCommand, use_context_as_bus};
 use super::{Context, Exit, table};
-use crate::error::Usage;
+use crate::error::{Usage, describe_error};
 use crate::wiring;
 
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use trimtab_runtime::internal::systems::HEDWIG;
 use trimtab_targets::snapshot::Contents;
 
 use crate::config::{HedwigSettings, ProcessConfig};

@@ -16,7 +16,7 @@ use trimtab_state::disks::Disks;
 use super::args::{DiskArgs, DiskCommand};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
-use crate::error::Usage;
+use crate::error::{Usage, describe_error};
 use crate::process::Process;
 use crate::wiring::StoreAccess;
 

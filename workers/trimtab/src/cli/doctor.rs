@@ -11,6 +11,7 @@ use std::path::Path;
 
 use trimtab_events::internal::input::{Input, display_path};
 use trimtab_events::secret::SecretUrl;
+use trimtab_runtime::internal::systems::{PULSAR, Profile};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::{journal, terminal};
 use trimtab_targets::pulsar::auth::Secret;
@@ -19,6 +20,7 @@ use trimtab_targets::{Finding, Grade};
 use super::args::DoctorArgs;
 use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode, show_bytes};
+use crate::error::describe_error;
 use crate::wiring::systems::target_for;
 
 /// Less free space than this in the state directory causes a warning.

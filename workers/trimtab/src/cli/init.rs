@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use super::Exit;
 use super::args::InitArgs;
 use crate::config::ProcessConfig;
+use crate::config::sections::{find_system, system_choices};
 use crate::error::Usage;
 use crate::wiring::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
 use crate::wiring::systems::{Target, target_for};
@@ -159,6 +160,8 @@ fn write_rules(prompter: &mut Prompter<'_>, target: &dyn Target, out: &mut Strin
 
 #[cfg(test)]
 mod tests {
+    use trimtab_runtime::internal::systems::PULSAR;
+
     use super::*;
 
     fn load_from_answers(answers: &str) -> anyhow::Result<ProcessConfig> {

@@ -18,6 +18,7 @@ use super::args::PlanArgs;
 use super::planning::TargetRow;
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit};
+use crate::api::plan::write_file;
 use crate::api::planning::{PlanInput, PlanSession, open_evidence_log};
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;

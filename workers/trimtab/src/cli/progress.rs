@@ -10,8 +10,9 @@ use std::time::Duration;
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::{Instant, sleep};
 use trimtab_events::internal::count;
-use trimtab_scanner::plan::Planner;
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_state::scans::Scans;
+use trimtab_targets::Inventory;
 use uuid::Uuid;
 
 use self::inventory::TrackedInventory;
@@ -140,6 +141,8 @@ fn describe(sample: &Sample, elapsed: Duration, system: &Profile) -> String {
 
 #[cfg(test)]
 mod tests {
+    use trimtab_runtime::internal::systems::PULSAR;
+
     use super::*;
 
     fn after_10_minutes(finished_shards: u64, shards: u64, operations: u64) -> String {

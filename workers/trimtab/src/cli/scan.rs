@@ -9,6 +9,7 @@ use super::deployment::{Deployment, Target};
 use super::selection::{combined_exit, targets_in_scope};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::config::sections::find_system;
 use crate::error::{Usage, describe_error};
 use crate::wiring;
 

@@ -1,9 +1,11 @@
 //! Chooses, among the selected targets, those that a scope, a resource name or a stored record belongs to.
 
 use trimtab_events::Scope;
+use trimtab_runtime::internal::systems::PULSAR;
 
 use super::Exit;
 use crate::config::ProcessConfig;
+use crate::config::selection::names;
 use crate::error::Usage;
 use crate::wiring;
 

@@ -1,18 +1,14 @@
 //! `snapshot`: saves a cluster's metadata to a file.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use trimtab_events::internal::count;
 use trimtab_runtime::clock::Clock;
-use trimtab_targets::Inventory;
-use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
-use trimtab_targets::hedwig::HedwigSnapshot;
-use trimtab_targets::pulsar::snapshot::{Snapshot, write};
+use trimtab_runtime::internal::systems::{BOOKKEEPER, PULSAR};
+use trimtab_targets::pulsar::snapshot::write;
+use trimtab_targets::{Inventory, bookkeeper};
 
 use super::args::SnapshotArgs;
 use super::{Context, Exit};
-use crate::config::ProcessConfig;
+use crate::error::Usage;
 use crate::wiring;
 
 pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::Result<Exit> {

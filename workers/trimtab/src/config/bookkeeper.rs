@@ -5,11 +5,16 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trimtab_policy::OrphanRules;
+use trimtab_runtime::internal::systems::{BOOKKEEPER, Profile};
 use trimtab_runtime::values::field;
+use trimtab_state::sightings::KEPT;
 use trimtab_targets::bookkeeper::ExternalRoots;
 
 use super::bookie_http::BookieHttpConfig;
 use super::schema;
+use super::sections::Section;
+use super::types::InputPath;
+use super::validate::Invalid;
 
 /// The `[bookkeeper]` section. The metadata address and the ledger root are in `[pulsar]`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trimtab_runtime::internal::systems::{HEDWIG, Profile};
 use trimtab_runtime::values::field;
 
+use super::sections::{Section, hosts_of};
 use super::types::{Address, InputPath};
+use super::validate::Invalid;
 use super::{ZkAccess, schema};
 
 /// The `[hedwig]` section.

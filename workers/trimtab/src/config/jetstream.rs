@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trimtab_runtime::internal::systems::{JETSTREAM, Profile};
 use trimtab_runtime::values::field;
 
 use super::schema;
+use super::sections::Section;
 use super::types::{Address, InputPath};
+use super::validate::Invalid;
 
 /// The `[jetstream]` section.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

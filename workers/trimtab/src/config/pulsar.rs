@@ -2,11 +2,12 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trimtab_runtime::internal::systems::{PULSAR, Profile};
 use trimtab_runtime::values::field;
 
-use super::OAuth2Config;
-use super::ZkAccess;
+use super::sections::Section;
 use super::types::{Address, InputPath};
+use super::{OAuth2Config, ZkAccess};
 
 /// The `[pulsar]` section.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use trimtab_events::internal::input::Input;
 use trimtab_policy::internal::{Consent, LoadSettings, with_load_settings};
 use trimtab_policy::{Action, OrphanRules, Policy, PolicyConfig, Protect, Rule, Trust};
+use trimtab_runtime::internal::systems::{BOOKKEEPER, PULSAR};
 use trimtab_runtime::values::field;
 use trimtab_targets::pulsar::topic_policies_file;
 

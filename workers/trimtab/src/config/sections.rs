@@ -6,6 +6,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use trimtab_events::secret::SecretUrl;
+use trimtab_runtime::internal::systems::{PULSAR, Profile};
 
 use super::client_conf::split_hosts;
 use super::settings::{ProcessConfig, systems};

@@ -1,6 +1,10 @@
 //! Selects targets by name, and completes their settings.
 
-use super::{broker_conf, client_conf};
+use std::path::Path;
+
+use super::{ConfigError, ProcessConfig, broker_conf, client_conf};
+use crate::error::Usage;
+use crate::terminal::warn_once;
 
 /// The targets that are `wanted`, or all if none is named.
 pub(crate) fn select(mut config: ProcessConfig, wanted: &[String]) -> Result<Vec<ProcessConfig>, Usage> {

@@ -8,12 +8,14 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trimtab_policy::AgeRule;
+use trimtab_runtime::internal::systems::{BOOKKEEPER, PULSAR, Profile};
 use trimtab_runtime::values::field;
 use trimtab_targets::pulsar::auth::Secret;
 
 use super::audit::AuditConfig;
 use super::bus_sizes::BusLimits;
 use super::nats_access::{Access, NatsFlags};
+use super::sections::Section;
 use super::targets::{Named, OtherTarget};
 use super::types::Address;
 use super::{
@@ -208,8 +210,8 @@ impl ProcessConfig {
     /// Switches to the system that a resource name shows. A named target keeps its system.
     pub(crate) fn select_system_of(&mut self, name: &str) {
         if !self.has_fixed_system() && !self.system.accepts_name(name) {
-            self.system =
-                self.sections().map(Section::system).find(|one| one.accepts_name(name)).unwrap_or(self.system);
+            let named = self.sections().map(Section::system).find(|system| system.accepts_name(name));
+            self.system = named.unwrap_or(self.system);
         }
     }
 

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use trimtab_policy::PolicyConfig;
+use trimtab_runtime::internal::systems::{BOOKKEEPER, PULSAR, Profile};
 
 use super::document::{Node, Shape, Table, quotable};
+use super::sections::{find_system, system_choices, system_names};
 use super::validate::Invalid;
 use super::{ConfigError, ProcessConfig, paths};
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use trimtab_state::sightings::KEPT;
+use trimtab_runtime::internal::systems::PULSAR;
 use trimtab_targets::pulsar::CANNOT_FOLLOW;
 
 use super::nats_access::check_domain;

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 use trimtab_console::{bearer, constant_time_eq};
 use trimtab_events::{Protection, Scope, Trigger};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
 use trimtab_state::internal::NameCheck;

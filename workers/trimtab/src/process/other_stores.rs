@@ -12,7 +12,7 @@ use trimtab_state::activity::Activity;
 
 use super::Process;
 use crate::config::default_state_dir;
-use crate::error::Usage;
+use crate::error::{Usage, describe_error};
 use crate::wiring;
 
 impl Process {

@@ -1,6 +1,5 @@
 //! Connects a process to the guard of its protections.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,8 @@ use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
 use crate::config::ProcessConfig;
-use crate::config::client_conf::split_hosts;
 use crate::error::describe_error;
 use crate::http::Check;
-use crate::wiring::systems::target_for;
 use crate::wiring::{self, StoreAccess};
 
 /// How long a single run waits for protections that cannot be read. Long enough for a restart of the store.

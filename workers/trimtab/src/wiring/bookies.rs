@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use trimtab_runtime::internal::systems::PULSAR;
 use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
 
 use super::metadata::{bookkeeper_location, rate_limiter, require_store, stores};

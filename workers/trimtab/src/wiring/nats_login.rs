@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use trimtab_bus::{Credentials, NatsOptions, NatsSettings, Tls};
 use trimtab_events::secret::{Secret, SecretUrl};
+use trimtab_runtime::internal::systems::JETSTREAM;
 
 use crate::config::nats_access::{Access, Login, check_domain};
 use crate::config::types::convert;

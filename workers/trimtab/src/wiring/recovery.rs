@@ -1,5 +1,6 @@
 //! Builds the options of a Kafka recovery from the broker's server.properties.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};

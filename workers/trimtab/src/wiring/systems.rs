@@ -16,7 +16,9 @@ use trimtab_targets::snapshot::Contents;
 use trimtab_targets::{Act, Inventory, RateLimiter};
 
 use super::prompt::Prompter;
+use crate::config::sections::Section;
 use crate::config::{ProcessConfig, systems};
+use crate::error::Usage;
 
 /// The implementation for the selected system.
 pub(crate) fn target_for(config: &ProcessConfig) -> &dyn Target {

@@ -35,7 +35,8 @@ fn damage_note(damage: &DamageView) -> Markup {
     let unlisted = damage.count.saturating_sub(damage.logs.len() as u64);
     html! {
         div class="note bad" role="alert" {
-            (count(damage.count, "entry log was", "entry logs were")) " damaged or unreadable at "
+            (count(damage.count, "entry log")) (if damage.count == 1 { " was" } else { " were" })
+            " damaged or unreadable at "
             (format_time(damage.measured_ms)) ". Do not force compaction on this bookie."
             ul class="reasons" {
                 @for log in &damage.logs { li { code { (log.path) } ": " (log.why) } }

@@ -5,6 +5,7 @@ use trimtab_targets::bookies::HostPattern;
 
 use super::heading::NETWORK;
 use crate::config::ProcessConfig;
+use crate::error::Usage;
 
 /// The bookies whose HTTP API may be called.
 #[derive(Debug, Default, Args)]

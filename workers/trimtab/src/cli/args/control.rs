@@ -5,6 +5,7 @@ use trimtab_runtime::values::parse_until;
 
 use super::heading::SCOPE;
 use super::{AuditFile, BusArgs, Moment, ScopeArgs, SourceArgs};
+use crate::config::sections::system_names;
 
 /// Arguments of `scan`.
 #[derive(Debug, Args)]

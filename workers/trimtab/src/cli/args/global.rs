@@ -7,10 +7,9 @@ use clap::{Args, ValueEnum};
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
 use crate::cli::selection::{only_target, target_named};
-use crate::config::selection::names;
-use crate::config::{ProcessConfig, broker_conf, client_conf};
+use crate::config::ProcessConfig;
+use crate::config::selection::select;
 use crate::error::Usage;
-use crate::terminal::warn_once;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use trimtab_runtime::internal::systems::JETSTREAM;
+
 use super::heading::NATS;
 use crate::config::nats_access::{Access, Login, NatsFlags};
 use crate::config::{ConfigError, ProcessConfig, nats_context};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use trimtab_bus::Role;
+use trimtab_runtime::internal::systems::PULSAR;
 use trimtab_runtime::values::parse_duration;
 
 use super::heading::{SIGNING, SOURCE};

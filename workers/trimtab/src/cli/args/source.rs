@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use trimtab_runtime::internal::systems::{BOOKKEEPER, JETSTREAM, PULSAR};
 
 use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
 use super::nats_connection;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use futures::FutureExt;
 use trimtab_bus::Role;
 use trimtab_events::Scope;
+#[cfg(feature = "nats")]
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
 #[cfg(feature = "nats")]
-use crate::config::{ProcessConfig, System};
-#[cfg(feature = "nats")]
-use crate::wiring::systems::target_for;
+use crate::config::ProcessConfig;
 
 /// How long joining the bus continues after a signal. It can split the bus, which should not be left unfinished.
 #[cfg(feature = "nats")]

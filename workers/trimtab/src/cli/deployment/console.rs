@@ -6,7 +6,7 @@ use axum::Router;
 use futures::FutureExt;
 use tracing::warn;
 use trimtab_console::internal::{MemberTarget, start_group};
-use trimtab_console::{ConsoleGroup, GroupParts, GroupTarget};
+use trimtab_console::{ConsoleGroup, GroupParts};
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use trimtab_target_api::TargetError;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_targets::{Act, Class};
 

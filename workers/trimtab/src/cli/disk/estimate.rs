@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt};
 use trimtab_disk::internal::{MEASURE, add_causes};
-use trimtab_events::{BookieStatus, CauseBytes, DiskCause, DiskReport, DiskSource};
+use trimtab_events::{BookieStatus, DiskReport, DiskSource};
 use trimtab_runtime::clock::Clock;
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Registration};
-use trimtab_targets::bookies::{BookieCluster, EntryLogUsage};
+use trimtab_targets::bookies::BookieCluster;
 
 use crate::config::ProcessConfig;
 use crate::wiring::{CONCURRENT_BOOKIES, connect_bookies};

@@ -7,8 +7,9 @@ use trimtab_disk::BookieDisk;
 use trimtab_events::{Verdict, ledger_of_subject, split_subscriber};
 use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::journal::{self, RecordKind};
-use trimtab_scanner::internal::record_ledger_causes_with;
+use trimtab_runtime::internal::audit::{AuditEvent, target_of};
+use trimtab_runtime::journal;
+use trimtab_scanner::internal::{read_plan, record_ledger_causes_with};
 use trimtab_state::internal::wakes::Wakes;
 use trimtab_target_api::ledger_table::LedgerTable;
 use trimtab_target_api::{Class, TargetError};
@@ -17,9 +18,8 @@ use trimtab_targets::bookkeeper::{BookieIdentity, look_up_ledgers, look_up_ledge
 use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::measure::Options;
-use crate::cli::plan;
 use crate::config::ProcessConfig;
-use crate::error::Usage;
+use crate::error::{Usage, describe_error};
 use crate::process::Process;
 use crate::wiring::{self, StoreAccess};
 

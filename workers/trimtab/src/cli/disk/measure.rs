@@ -5,6 +5,7 @@ use std::path::Path;
 use trimtab_disk::BookieDisk;
 use trimtab_events::{CompactionSettings, DiskReport};
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::internal::systems::PULSAR;
 
 use super::bookie_conf::read_settings;
 use super::ledgers;

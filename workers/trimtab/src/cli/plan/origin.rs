@@ -6,8 +6,8 @@ use trimtab_console::internal::PlanOrigin;
 use trimtab_events::PlanNotes;
 
 use super::command::ApplyCommand;
+use crate::api::planning::record_origin;
 use crate::config::ProcessConfig;
-use crate::wiring;
 
 /// The origin of the plans that a console saves.
 pub(crate) struct ConsoleOrigin {

@@ -12,6 +12,7 @@ use crate::cli::args::PlanArgs;
 use crate::cli::planning::{TargetRow, Total, describe_changes, print_target_heading, print_totals};
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::describe_error;
 
 /// Prints the plan of the only target, or the total of several. The lists have an entry for each target.
 pub(super) fn print_result(

@@ -1,23 +1,17 @@
 //! Creates, saves and prints the plan of one target.
 
-use std::io::{BufWriter, Write};
-use std::path::Path;
-use std::sync::Arc;
+use std::io::Write;
 
-use anyhow::Context as _;
+use trimtab_events::Scope;
 use trimtab_events::internal::count;
-use trimtab_events::{PlanDocument, Scope};
-use trimtab_runtime::clock::{Clock, timestamp};
-use trimtab_runtime::journal::Journal;
+use trimtab_runtime::clock::timestamp;
 use trimtab_scanner::plan::Spool;
-use trimtab_targets::Inventory;
 
-use crate::api::planning::{PlanSession, ScanRequest};
+use crate::api::planning::{PlanInput, PlanSession, ScanRequest};
 use crate::cli::args::PlanArgs;
-use crate::cli::planning::{self, Findings};
+use crate::cli::planning::Findings;
 use crate::cli::{Exit, table};
 use crate::config::ProcessConfig;
-use crate::wiring::ConnectedTarget;
 
 /// The plan of one target, with its items in a temporary file.
 pub(super) struct TargetPlan {

@@ -1,14 +1,15 @@
 //! The result of planning one target, and the parts of it that `plan` and a dry run both print.
 
 use trimtab_events::internal::count;
-use trimtab_events::{Accounting, PlanNotes, ScanReport};
-use trimtab_scanner::has_read_errors;
-use trimtab_scanner::plan::{Backlogs, PlanSummary};
+use trimtab_events::{PlanItem, ScanReport};
+use trimtab_runtime::internal::systems::Profile;
+use trimtab_scanner::plan::Spool;
 use trimtab_state::caps::Caps;
 use trimtab_state::internal::sufficient_caps;
 use trimtab_state::scans::{check_caps, check_ledger_ids};
 
-use crate::api::planning::ScanRequest;
+use crate::api::planning::{PlanSession, ScanRequest, Scanned};
+use crate::cli::progress::PlanProgress;
 use crate::cli::table::{self, Groups};
 use crate::config::ProcessConfig;
 

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use trimtab_events::Proposed;
+use trimtab_runtime::internal::systems::Profile;
 
 use super::Findings;
 use crate::cli::{Exit, table};

@@ -3,21 +3,20 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use trimtab_events::internal::{FromJson, count};
+use trimtab_events::internal::count;
 use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_events::{PlanItem, Scope};
 use trimtab_policy::internal::load::advice::{Advice, UnsecuredHolds};
 use trimtab_policy::not_evaluated;
-use trimtab_runtime::clock::Clock;
-use trimtab_scanner::plan::Spool;
+use trimtab_runtime::internal::systems::PULSAR;
 use trimtab_state::internal::NameCheck;
 use trimtab_target_api::internal::response_timeout;
 
-use crate::api::planning::{PlanSession, ScanRequest, open_evidence_log};
+use crate::api::Client;
 use crate::cli::Context;
 use crate::cli::table::{print_unsecured, printable};
 use crate::config::ProcessConfig;
-use crate::error::{describe_error, unless_stopped};
+use crate::error::describe_error;
 
 /// A user waits for the result.
 const TIME_LIMIT: Duration = Duration::from_secs(15);

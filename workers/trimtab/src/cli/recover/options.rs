@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use trimtab_recovery::{CutPolicy, Options, Properties, Settings};
+use anyhow::Result;
+use trimtab_recovery::{CutPolicy, Options};
 use trimtab_runtime::values::{Unit, parse_count};
 
 use crate::cli::args::RecoverArgs;
 use crate::error::Usage;
+use crate::wiring::recovery::recovery_options;
 
 /// Returns the options and the time limit. Flags override the broker's properties, which override the defaults.
 pub(super) fn resolve_options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {

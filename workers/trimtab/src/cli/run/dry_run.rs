@@ -6,17 +6,15 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::Instant;
 use trimtab_events::Scope;
-use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 
 use super::{WithStorage, interrupted_exit, with_notes};
-use crate::api::planning::{PlanSession, ScanRequest};
+use crate::api::planning::{PlanInput, PlanSession, ScanRequest, open_evidence_log};
 use crate::cli::deployment::watch_start_up;
 use crate::cli::planning::{self, Findings, TargetRow, Total};
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
-use crate::error::unless_stopped;
-use crate::wiring::ConnectedTarget;
+use crate::error::{describe_error, unless_stopped};
 
 /// A target and its schedule.
 struct Scheduled<'a> {

@@ -12,7 +12,7 @@ use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
 use crate::cli::{Context, Exit, table};
-use crate::error::{describe_error, is_usage_error};
+use crate::error::{LimitExceeded, describe_error, is_usage_error};
 use crate::process::Process;
 
 /// Scans the targets concurrently, waits for their actions, and prints the result of each as it ends.

@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use futures::future::{Either, select};
 use trimtab_events::{Scope, Trigger};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_state::scans::Gate;
 
 use crate::cli::progress::show_stored_during;

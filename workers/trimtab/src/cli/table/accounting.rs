@@ -2,6 +2,7 @@
 
 use trimtab_events::Accounting;
 use trimtab_events::internal::count;
+use trimtab_runtime::internal::systems::{Profile, Storage};
 
 use super::{printable, size};
 

@@ -1,6 +1,7 @@
 //! Prints the largest backlogs and the rules that would reclaim them.
 
 use trimtab_runtime::clock::ago;
+use trimtab_runtime::internal::systems::Storage;
 use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
 use super::rules::{stale_rule, ttl_rule};

@@ -3,8 +3,10 @@
 use anyhow::Context as _;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Holder, ImpliedReader, PlanItem, show_ledgers};
+use trimtab_policy::internal::load::SHARED_CAUSE;
 use trimtab_policy::internal::load::advice::Advice;
 use trimtab_runtime::clock::{ago, timestamp};
+use trimtab_runtime::internal::systems::{Profile, Storage};
 use trimtab_scanner::plan::Spool;
 
 use super::{ledger_size, printable};
@@ -41,10 +43,11 @@ pub(crate) fn print_explanations(
         }
         for reason in &item.reasons {
             println!("                 {}: {}", reason.rule, strip_code(&reason.rule, &reason.says));
+            let inputs: Vec<_> =
+                reason.inputs.iter().filter(|(k, _)| *k != SHARED_CAUSE).map(|(k, v)| format!("{k}={v}")).collect();
             if let Some(advice) = Advice::of(std::slice::from_ref(reason)) {
                 advice.script().iter().for_each(|line| println!("                 {}", printable(line)));
-            } else if !reason.inputs.is_empty() {
-                let inputs: Vec<String> = reason.inputs.iter().map(|(k, v)| format!("{k}={v}")).collect();
+            } else if !inputs.is_empty() {
                 println!("                 {}", inputs.join(" "));
             }
         }

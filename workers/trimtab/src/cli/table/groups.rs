@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use trimtab_events::internal::load::LOAD_EFFECTS;
 use trimtab_events::names::Naming;
-use trimtab_events::{PlanItem, Verdict};
+use trimtab_events::{PlanItem, Reason, Verdict};
 use trimtab_policy::internal::load::advice::UnsecuredHolds;
-use trimtab_policy::internal::load::{NOT_WOKEN, UNSAFE_LOAD};
+use trimtab_policy::internal::load::{NOT_WOKEN, SHARED_CAUSE, UNSAFE_LOAD};
 use trimtab_policy::not_evaluated;
+use trimtab_runtime::internal::systems::{Profile, Storage};
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 
 use super::{REMOTE_COPIES, print, print_unsecured, printable, purges_stream, table};
@@ -74,9 +75,8 @@ struct RefusedLoads {
 }
 
 impl RefusedLoads {
-    fn add(&mut self, subject: &str, says: &str) {
-        // The message ends with the item's own size in parentheses.
-        let cause = says.strip_suffix(')').and_then(|text| text.rsplit_once(" (")).map_or(says, |(cause, _)| cause);
+    fn add(&mut self, subject: &str, reason: &Reason) {
+        let cause = reason.inputs.get(SHARED_CAUSE).map_or(reason.says.as_str(), AsRef::as_ref);
         if let Some((_, more)) = self.causes.get_mut(cause) {
             *more += 1;
         } else if self.causes.len() < LISTED {
@@ -111,7 +111,7 @@ impl Groups {
         self.purges_stream |= purges_stream(item.verdict, &item.subject);
         let evaluated = not_evaluated(&item.reasons).is_none();
         if let Some(reason) = item.reasons.first().filter(|reason| [UNSAFE_LOAD, NOT_WOKEN].contains(&&*reason.rule)) {
-            self.refused_loads.add(&item.subject, &reason.says);
+            self.refused_loads.add(&item.subject, reason);
         } else if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
             let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
             self.reported.entry(reason.rule.to_string()).or_insert_with(first).0 += 1;

@@ -2,6 +2,7 @@
 
 use trimtab_events::internal::count;
 use trimtab_events::{Proposed, ScanReport, Verdict};
+use trimtab_runtime::internal::systems::Profile;
 
 use super::terms;
 
@@ -46,6 +47,7 @@ pub(crate) fn headline(report: &ScanReport, has_findings: bool, over_limit: bool
 #[cfg(test)]
 mod tests {
     use trimtab_events::{ScanRef, Scope};
+    use trimtab_runtime::internal::systems::PULSAR;
 
     use super::*;
 

@@ -1,6 +1,7 @@
 //! Writes rules, as TOML, that select exactly one subscriber or stream.
 
 use trimtab_events::names::{Naming, Pattern};
+use trimtab_runtime::internal::systems::{Profile, Storage};
 
 const UNGUARDED: &str =
     "allow_unguarded = true  # the server does not check for active clients; see docs/jetstream.md\n";

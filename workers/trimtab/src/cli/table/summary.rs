@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use trimtab_events::internal::count;
 use trimtab_events::{Kept, ScanReport, SurveyReport};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_state::scans::Tally;
 
-use super::{describe_freed, terms};
+use super::describe_freed;
 
 /// The number of scanned resources by verdict.
 pub(crate) fn totals(report: &ScanReport, system: &Profile) -> String {

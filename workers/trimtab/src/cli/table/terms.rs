@@ -3,6 +3,7 @@
 use trimtab_events::Verdict;
 use trimtab_events::internal::count;
 use trimtab_events::names::Naming;
+use trimtab_runtime::internal::systems::{Profile, Storage};
 
 use crate::config::show_bytes;
 

@@ -7,11 +7,11 @@ use futures::future::{BoxFuture, FutureExt};
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_targets::RateLimiter;
-use trimtab_targets::bookkeeper::{ExternalRoots, LedgerAct, LedgerInventory, LedgerOptions};
+use trimtab_targets::bookkeeper::{ExternalRoots, LedgerAct, LedgerInventory, LedgerOptions, LedgerSnapshot};
 use trimtab_targets::snapshot::Contents;
 
-use super::{ConnectedTarget, Target};
-use crate::config::ProcessConfig;
+use super::{ConnectedTarget, OpenSnapshot, Target};
+use crate::config::{BookkeeperSettings, ProcessConfig, PulsarSettings};
 use crate::wiring::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use crate::wiring::prompt::Prompter;
 

@@ -12,11 +12,11 @@ use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::caps::Caps;
 use trimtab_state::quota::{Limited, Paced};
 use trimtab_target_api::internal::response_timeout;
-use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubClient, HubOptions, Trust};
+use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HedwigSnapshot, HubClient, HubOptions, Trust};
 use trimtab_targets::snapshot::Contents;
 
-use super::{ConnectedTarget, Target};
-use crate::config::ProcessConfig;
+use super::{ConnectedTarget, OpenSnapshot, Target};
+use crate::config::{HedwigSettings, ProcessConfig};
 use crate::error::Usage;
 use crate::wiring::metadata;
 use crate::wiring::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};

@@ -10,10 +10,9 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
-use trimtab_targets::snapshot::Contents;
 
 use super::{ConnectedTarget, Target};
-use crate::config::ProcessConfig;
+use crate::config::{JetStreamSettings, ProcessConfig};
 use crate::wiring::is_server_too_old;
 use crate::wiring::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
 

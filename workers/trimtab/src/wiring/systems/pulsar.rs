@@ -14,6 +14,7 @@ use trimtab_events::internal::input::Input;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::Limited;
+use trimtab_targets::pulsar::snapshot::Snapshot;
 use trimtab_targets::pulsar::{
     ActOptions, Admin, AskBrokers, Binary, BrokerInventory, PulsarAct, PulsarInventory, Settings, check_scope,
     topic_policies_file,
@@ -22,8 +23,8 @@ use trimtab_targets::snapshot::Contents;
 use trimtab_targets::{Inventory, RateLimiter};
 
 use self::broker_queries::BrokerQueries;
-use super::{ConnectedTarget, Target};
-use crate::config::{ProcessConfig, broker_conf, is_web_address};
+use super::{ConnectedTarget, OpenSnapshot, Target};
+use crate::config::{ProcessConfig, PulsarSettings, broker_conf, is_web_address};
 use crate::error::Usage;
 use crate::wiring::metadata;
 use crate::wiring::prompt::{
