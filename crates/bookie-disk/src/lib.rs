@@ -12,6 +12,7 @@
 //! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility; its
 //! `internal` module is unsupported.
 
+mod actions;
 mod advice;
 mod bookie;
 mod cookie;

@@ -50,11 +50,6 @@ pub enum BusError {
 /// variant.
 pub(crate) const TOO_OLD: &str = "the server has version";
 
-/// Whether the store has no such bucket. For the same reason as `TOO_OLD`, only the server's answer can carry that.
-pub fn is_missing_bucket(error: &BusError) -> bool {
-    matches!(error, BusError::Refused { why, .. } if why.contains("stream not found"))
-}
-
 pub(crate) fn refused(what: impl Into<String>, why: impl ToString) -> BusError {
     BusError::Refused { what: what.into(), why: why.to_string() }
 }

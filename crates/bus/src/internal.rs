@@ -1,7 +1,5 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
-pub use crate::error::is_missing_bucket;
-
 /// The bucket of the documents that describe the stored protections, and of the stopped targets.
 /// It cannot be listed.
 ///

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::{
     Body, Decision, Event, Invalid, LedgerCandidate, Outcome, PlanDocument, PlanItem, PublishedDiskReport, Reason,
-    STORAGE, StorageTotals, SubscriberCandidate, TopicState,
+    STORAGE, Status, StorageTotals, SubscriberCandidate, TopicState, Verdict,
 };
 
 /// The reason code for a possible reference in a cursor ledger. A scan stores it as unknown references, so a worker
@@ -25,6 +25,14 @@ pub fn show_freed(bytes: i64, reasons: &[Reason], show: impl Fn(i64) -> String) 
         Some(totals) if !totals.logical.complete => (bytes > 0).then(|| format!("at least {}", show(bytes))),
         _ => Some(show(bytes)),
     }
+}
+
+/// The `freed_bytes` of an outcome, or `None` where their 0 can mean that nothing was measured. `status` and `verdict`
+/// are names, because an audit record can be from another release.
+pub fn measured_bytes(status: &str, verdict: &str, freed: i64, predicted: i64, reasons: &[Reason]) -> Option<i64> {
+    let may_have_freed = predicted > 0 && status != Status::Skipped.name() && verdict != Verdict::Mark.name();
+    let is_measured = freed > 0 || reasons.iter().any(|reason| reason.rule == STORAGE);
+    (is_measured || !may_have_freed).then_some(freed)
 }
 
 /// The payload of any event. [`Body`] is released and cannot grow, so a new event type or version is a variant here.

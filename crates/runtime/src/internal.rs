@@ -1,7 +1,11 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
-pub mod audit;
 pub mod systems;
+
+/// Decodes the bodies of audit records.
+pub mod audit {
+    pub use crate::journal::views::*;
+}
 
 use crate::metrics::{Declaration, Kind};
 
@@ -13,3 +17,8 @@ pub static TARGET_STOPPED: Declaration = Declaration {
     labels: &[],
     says: "1 while no action starts because one had an unplanned effect, until a user confirms that.",
 };
+
+/// Escapes every control character, so that the text stays on one line.
+pub fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+}

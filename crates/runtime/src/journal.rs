@@ -18,6 +18,7 @@ mod segments;
 #[cfg(test)]
 mod tests;
 mod verification;
+pub(crate) mod views;
 mod writer;
 
 use std::fs::File;

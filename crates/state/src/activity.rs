@@ -27,8 +27,8 @@ pub use self::protections::DEFAULT_TARGETS;
 pub(crate) use self::protections::Stored;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Cleared, Room, ShardWatch, Watch};
+use crate::documents::{self, list_documents};
 use crate::internal::Guard;
-use crate::internal::documents::{self, list_documents};
 
 /// The bucket of the history pages.
 pub const PAGES: &str = "history";

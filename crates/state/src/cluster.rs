@@ -12,7 +12,7 @@ use trimtab_target_api::internal::is_address;
 use trimtab_target_api::{Class, Inventory};
 
 use crate::activity::OWN;
-use crate::internal::documents::{bug, put_if};
+use crate::documents::{bug, put_if};
 use crate::internal::store_view::view_of_cluster;
 
 /// Attempts to read a shard before it is reported as failed.

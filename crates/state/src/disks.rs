@@ -18,13 +18,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use trimtab_bus::internal::is_missing_bucket;
 use trimtab_bus::{BusError, Document, Expect, Store};
 use trimtab_events::{DiskReport, DiskSource, Event, PublishedDiskReport, key_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use crate::internal::documents::too_many_conflicts;
+use crate::documents::too_many_conflicts;
 
 pub use self::bookie::{BookieDisk, STALE_AFTER_MS, Space};
 pub use self::history::{HISTORY_MS, HOUR_MS, History, Reclaimed};
@@ -82,15 +81,6 @@ fn decode_history(document: &Document) -> Result<History, Failure> {
     serde_json::from_slice(&document.value).map_err(|e| unreadable(document, e))
 }
 
-/// Adds the next step if the bucket is missing, as it is on a bus that release 0.1.0 set up.
-fn explain(error: BusError) -> Failure {
-    if !is_missing_bucket(&error) {
-        return error.into();
-    }
-    let why = format!("the bus has no bucket for disk reports; run `trimtab nats setup` to add it ({error})");
-    Failure::new(Class::Refused, why)
-}
-
 /// Whether a stored time supersedes a report. A time in the future comes from a wrong clock, and must not block all
 /// reports until then.
 fn supersedes(stored_ms: i64, report: &DiskReport, now_ms: i64) -> bool {
@@ -139,7 +129,7 @@ impl Disks {
     pub async fn latest(&self, instance_id: Option<&str>, bookie: &str) -> Result<Option<DiskReport>, Failure> {
         for source in [DiskSource::Files, DiskSource::Estimate] {
             let key = report_key(source, &id_of(instance_id, bookie));
-            if let Some(document) = self.store.get(BUCKET, &key).await.map_err(explain)? {
+            if let Some(document) = self.store.get(BUCKET, &key).await? {
                 return Ok(Some(decode_report(&document)?.report));
             }
         }
@@ -152,7 +142,11 @@ impl Disks {
     /// If the store fails or the bucket is missing.
     pub async fn record_full_disk(&self, instance_id: Option<&str>, bookie: &str, at_ms: i64) -> Result<(), Failure> {
         let key = format!("full/{}", id_of(instance_id, bookie));
-        self.store.put(BUCKET, &key, at_ms.to_string().as_bytes(), Expect::Anything).await.map(drop).map_err(explain)
+        self.store
+            .put(BUCKET, &key, at_ms.to_string().as_bytes(), Expect::Anything)
+            .await
+            .map(drop)
+            .map_err(Failure::from)
     }
 
     /// The time of the last [`Disks::record_full_disk`] for this bookie.
@@ -161,7 +155,7 @@ impl Disks {
     /// If the store fails, the bucket is missing, or the document is unreadable.
     pub async fn last_full_disk(&self, instance_id: Option<&str>, bookie: &str) -> Result<Option<i64>, Failure> {
         let key = format!("full/{}", id_of(instance_id, bookie));
-        let document = self.store.get(BUCKET, &key).await.map_err(explain)?;
+        let document = self.store.get(BUCKET, &key).await?;
         let damaged = |e| format!("document {BUCKET}/{key} is damaged: {e}; restart bookie {bookie}, then remove it");
         let at_ms = document.map(|document| serde_json::from_slice(&document.value)).transpose();
         at_ms.map_err(|e| Failure::new(Class::Bug, damaged(e)))
@@ -172,7 +166,7 @@ impl Disks {
     /// # Errors
     /// If the store fails or the bucket is missing.
     pub async fn list(&self, now_ms: i64) -> Result<DiskListing, Failure> {
-        let documents = self.store.list(BUCKET, "", None, MAX_DOCUMENTS + 1).await.map_err(explain)?;
+        let documents = self.store.list(BUCKET, "", None, MAX_DOCUMENTS + 1).await?;
         let mut problems = Vec::new();
         if documents.len() > MAX_DOCUMENTS {
             problems.push(format!("bucket {BUCKET} has over {MAX_DOCUMENTS} documents, and the rest were not read"));
@@ -202,13 +196,13 @@ impl Disks {
         update: impl Fn(Option<&Document>) -> Result<Option<Vec<u8>>, Failure>,
     ) -> Result<bool, Failure> {
         for _ in 0..MAX_ATTEMPTS {
-            let stored = self.store.get(BUCKET, key).await.map_err(explain)?;
+            let stored = self.store.get(BUCKET, key).await?;
             let Some(value) = update(stored.as_ref())? else { return Ok(false) };
             let expect = stored.map_or(Expect::Absent, |stored| Expect::Revision(stored.revision));
             match self.store.put(BUCKET, key, &value, expect).await {
                 Ok(_) => return Ok(true),
                 Err(BusError::Conflict { .. }) => {}
-                Err(e) => return Err(explain(e)),
+                Err(e) => return Err(e.into()),
             }
         }
         Err(too_many_conflicts(BUCKET, key))

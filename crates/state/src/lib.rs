@@ -8,6 +8,7 @@ pub mod caps;
 pub mod cluster;
 mod compat;
 pub mod disks;
+mod documents;
 #[doc(hidden)]
 pub mod internal;
 pub mod protections;

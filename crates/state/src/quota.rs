@@ -30,7 +30,7 @@ use self::allocation::{Allocation, Demand, Grant, IDLE_SHARE, Member};
 pub use self::limited::{Limited, Paced};
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Share, Sharing};
-use crate::internal::documents::{put_if, too_many_conflicts};
+use crate::documents::{put_if, too_many_conflicts};
 use crate::internal::{PausedWorker, Precondition};
 
 /// A `worker` that fetches no events while one of the quotas in `shares` is empty, so that the members with a quota

@@ -24,7 +24,7 @@ use trimtab_bus::{Document, Expect, Store};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::{Batcher, Class};
 
-use crate::internal::documents::{put, put_if, too_many_conflicts};
+use crate::documents::{put, put_if, too_many_conflicts};
 
 pub use self::budget::Budget;
 pub use self::gate::Gate;

@@ -12,7 +12,7 @@ use trimtab_events::{Decision, OrphanCandidate, Seen, Sighting, Verdict};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
-use crate::internal::documents::{Listing, get, put};
+use crate::documents::{Listing, get, put};
 
 /// The bucket of the observations.
 pub const BUCKET: &str = "sightings";

@@ -34,7 +34,8 @@ fn factor() -> u32 {
     *FACTOR
 }
 
-/// The sealed entry logs of a bookie, as each directory's last garbage collection found them.
+/// The sealed entry logs of a bookie, as each directory's last garbage collection found them. Released as
+/// `trimtab_targets::bookies::EntryLogUsage`, so it cannot change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EntryLogUsage {
     /// The number of entry logs. It is 0 until the first garbage collection.

@@ -66,7 +66,7 @@ impl Action {
         match AuditEvent::of(record) {
             AuditEvent::Outcome(outcome) => {
                 (self.verdict, self.status) = (outcome.verdict().into(), outcome.status().into());
-                (self.freed, self.bytes) = (outcome.freed_count(), outcome.freed_bytes());
+                (self.freed, self.bytes) = (outcome.freed_count(), outcome.measured_bytes());
                 self.executor = outcome.executor().into();
                 self.storage = outcome.reasons().into_iter().find(|reason| reason.rule == STORAGE);
             }
@@ -77,7 +77,6 @@ impl Action {
             }
             AuditEvent::Intent(intent) if self.status.is_empty() => {
                 (self.verdict, self.status) = (intent.decision().verdict().into(), IN_PROGRESS.into());
-                self.bytes = Some(0);
             }
             _ => {}
         }

@@ -16,7 +16,7 @@ use trimtab_target_api::Reads;
 use crate::due::horizon_ms;
 use crate::evaluate::loads::Loads;
 use crate::evaluate::{Evaluator, History, PassError, ScanPolicy};
-use crate::publish::{Pages, TOO_LARGE, needs_own_page, prepare};
+use crate::pages::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::scanner::Scanner;
 use crate::shard::ShardScan;
 

@@ -12,7 +12,7 @@ use trimtab_bus::internal::signed;
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Decision, LedgerCandidate, Scope, key_of};
 use trimtab_policy::{Context, Policy};
-use trimtab_state::internal::documents::{Listing, put, put_if};
+use trimtab_state::internal::{Listing, put, put_if};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 

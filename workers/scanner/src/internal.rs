@@ -1,4 +1,6 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub mod caveats;
+
 pub use crate::ledger_causes::record_ledger_causes_with;
 pub use crate::plan::reader::{ReadError, read_plan};

@@ -8,7 +8,7 @@
 //! 3. `coordinator.rs` lists the shards and publishes an event for each.
 //! 4. `shard.rs` leases one shard, has it read and merges its totals into the scan.
 //! 5. `candidates.rs` reads the shard's resources, and `evaluate.rs` applies the rules to each.
-//! 6. `publish.rs` publishes those that need an action to the deciders.
+//! 6. `pages.rs` collects those that need an action, and `publish.rs` sends them to the deciders.
 //! 7. `finish.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
 //!
 //! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
@@ -30,6 +30,7 @@ pub mod internal;
 mod lease;
 mod ledger_causes;
 pub mod once;
+mod pages;
 pub mod plan;
 mod publish;
 mod scanner;

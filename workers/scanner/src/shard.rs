@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::due::DueRecorder;
 use crate::evaluate::{PassError, Summary, loads};
-use crate::publish::Pages;
+use crate::pages::Pages;
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
 
 enum ShardStart {

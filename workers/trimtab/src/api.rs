@@ -11,7 +11,8 @@
 //!
 //! Each `async` call runs on threads of its own, so it works with any async runtime. It opens its connections, the
 //! store and the audit log, and closes them before it returns. In one state directory, only one call or command at a
-//! time can apply a plan, one change protections and one undo. Another fails with [`ErrorKind::Failed`].
+//! time can apply a plan or remember a scan, one change protections, one undo, and one plan with `ask_brokers`. Another
+//! fails with [`ErrorKind::Failed`].
 //!
 //! Dropping a call's future is like SIGTERM for a command: no further action starts, and those in flight finish in the
 //! background. A process that exits before then interrupts them, as SIGKILL would. To wait for them, call

@@ -51,7 +51,7 @@ pub use trimtab_state::caps::Caps;
 use trimtab_targets::Mode;
 
 pub(crate) use self::bookkeeper::BookkeeperSettings;
-pub(crate) use self::environment::check_variables;
+pub(crate) use self::environment::{check_variables, refuse_unknown_variables};
 pub use self::follow::FollowConfig;
 pub(crate) use self::hedwig::HedwigSettings;
 pub(crate) use self::http::HttpSettings;

@@ -47,6 +47,9 @@ const SPOOL: &Profile = &Profile {
     group: "Spool",
 };
 
+/// A queue with this name does not report what an action freed.
+const UNMEASURED: &str = "unmeasured";
+
 /// The `[spool]` section.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -201,6 +204,6 @@ impl Act for Spool {
             std::fs::remove_file(self.root.join(&decision.subject).join(sequence.to_string())).unwrap();
             freed += file.len().cast_signed();
         }
-        ok(Effect { freed_bytes: Some(freed), ..Effect::default() }).boxed()
+        ok(Effect { freed_bytes: (decision.subject != UNMEASURED).then_some(freed), ..Effect::default() }).boxed()
     }
 }

@@ -4,13 +4,12 @@ use async_nats::jetstream::consumer::{self, pull};
 use async_nats::jetstream::stream::{Config, Info};
 
 use super::differences::{compare_consumer, compare_stream};
-use super::link::{ApiError, Empty, Link};
+use super::link::{ApiError, Empty, Link, is_absent};
 use super::streams::{consumer_of_lane, stream_of};
 use crate::error::refused;
 use crate::{BusError, BusOptions, Result, Role};
 
-/// JetStream API error codes.
-const STREAM_NOT_FOUND: u64 = 10_059;
+/// A JetStream API error code.
 pub(super) const CONSUMER_NOT_FOUND: u64 = 10_014;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,10 +32,6 @@ impl From<SetupError> for BusError {
 pub(super) async fn stream_info(link: &Link, name: &str) -> Result<std::result::Result<Info, ApiError>> {
     link.api::<Info>(&format!("read the configuration of stream {name}"), &format!("STREAM.INFO.{name}"), &Empty {})
         .await
-}
-
-pub(super) fn is_absent(error: &ApiError) -> bool {
-    error.error_code().0 == STREAM_NOT_FOUND
 }
 
 /// The streams of `wanted` that do not exist.

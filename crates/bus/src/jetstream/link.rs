@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::connect::{Connection, ConnectionHealth, REQUEST_TIMEOUT, format_error_chain};
 use super::options::NatsSettings;
-use crate::Result;
 use crate::error::{refused, unavailable};
+use crate::{BusError, Result};
 
 /// How long a request is retried after transient failures such as a leader election or a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -21,6 +21,18 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// "No suitable peers for placement". A cluster also reports this after a server has started or reconnected, until that
 /// server's next heartbeat, which takes up to 10 s.
 const NO_SUITABLE_PEERS: u64 = 10005;
+
+const STREAM_NOT_FOUND: u64 = 10_059;
+
+pub(super) fn is_absent(error: &ApiError) -> bool {
+    error.error_code().0 == STREAM_NOT_FOUND
+}
+
+/// The error for a server's reply. A bus that an earlier release set up can lack a stream.
+pub(super) fn refusal(what: &str, error: &ApiError) -> BusError {
+    let advice = if is_absent(error) { "; run `trimtab nats setup` to create it" } else { "" };
+    refused(what, format!("{error}{advice}"))
+}
 
 /// A connection to the bus, shared by its publishers, pullers and store.
 #[derive(Clone)]
@@ -70,7 +82,7 @@ impl Link {
         subject: &str,
         body: &impl Serialize,
     ) -> Result<T> {
-        self.api(what, subject, body).await?.map_err(|error| refused(what, error))
+        self.api(what, subject, body).await?.map_err(|error| refusal(what, &error))
     }
 
     /// Reads the configuration and state of a stream that must exist.

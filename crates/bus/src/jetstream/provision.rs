@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use super::bus::JetStream;
 use super::capacity::{self, ADVICE, Requirements};
 use super::ensure::{self, SetupError};
-use super::link::{Empty, Link};
+use super::link::{Empty, Link, is_absent};
 use super::{registry, setup, streams};
 use crate::error::refused;
 use crate::{BusError, Result};
@@ -61,7 +61,7 @@ async fn delete_empty<'a>(link: &Link, created: &'a [Config]) -> Vec<&'a str> {
                 let (what, subject) = (format!("delete stream {name}"), format!("STREAM.DELETE.{name}"));
                 matches!(link.api::<IgnoredAny>(&what, &subject, &Empty {}).await, Ok(Ok(_)))
             }
-            Ok(Err(error)) => ensure::is_absent(&error),
+            Ok(Err(error)) => is_absent(&error),
             _ => false,
         };
         if !gone {

@@ -104,8 +104,6 @@ struct Shared {
     failures: watch::Sender<u64>,
 }
 
-impl Shared {}
-
 /// The source of messages for one role, lane or target.
 pub(super) struct Puller {
     shared: Arc<Shared>,

@@ -7,8 +7,8 @@ use async_nats::jetstream::consumer;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::ensure::{self, CONSUMER_NOT_FOUND};
-use super::link::{Empty, Link};
+use super::ensure::CONSUMER_NOT_FOUND;
+use super::link::{Empty, Link, is_absent};
 use super::streams::{WORK_ROLES, filter_of, lane_consumer, stream_of};
 use crate::error::refused;
 use crate::{BusError, Result, Role};
@@ -77,7 +77,7 @@ pub(super) async fn find(link: &Link, role: Role, name: &str) -> Result<Option<C
     let what = format!("read consumer {name} of stream {stream}");
     match link.api(&what, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await? {
         Ok(consumer) => Ok(Some(consumer)),
-        Err(error) if error.error_code().0 == CONSUMER_NOT_FOUND || ensure::is_absent(&error) => Ok(None),
+        Err(error) if error.error_code().0 == CONSUMER_NOT_FOUND || is_absent(&error) => Ok(None),
         Err(error) => Err(refused(what, &error)),
     }
 }
@@ -109,7 +109,7 @@ pub(super) async fn all(link: &Link, role: Role) -> Result<Vec<Consumer>> {
     let what = format!("list the consumers of stream {stream}");
     let mut names = match link.api::<Names>(&what, &format!("CONSUMER.NAMES.{stream}"), &Empty {}).await? {
         Ok(names) => names.consumers.unwrap_or_default(),
-        Err(error) if ensure::is_absent(&error) => Vec::new(),
+        Err(error) if is_absent(&error) => Vec::new(),
         Err(error) => return Err(refused(what, &error)),
     };
     names.retain(|name| name == role.name() || name.starts_with(&lane_consumer(role, "")));

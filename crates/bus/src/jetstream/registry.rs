@@ -4,7 +4,7 @@
 
 use super::ensure;
 use super::kv::KvStore;
-use super::link::Link;
+use super::link::{Link, is_absent};
 use super::options::NatsSettings;
 use crate::error::refused;
 use crate::{BusError, Expect, Result, Store};
@@ -15,7 +15,7 @@ const KEY: &str = "bus/targets";
 
 /// The registered targets, oldest first. Does not create the bucket.
 pub(super) async fn read(link: &Link, settings: &NatsSettings) -> Result<Vec<String>> {
-    if ensure::stream_info(link, STREAM).await?.is_err_and(|error| ensure::is_absent(&error)) {
+    if ensure::stream_info(link, STREAM).await?.is_err_and(|error| is_absent(&error)) {
         return Ok(Vec::new());
     }
     Ok(load(&KvStore::over(link.clone(), settings).without_creating_buckets()).await?.0)

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use async_nats::jetstream::stream::RawMessage;
 use base64::Engine as _;
 
-use super::link::Link;
+use super::link::{Link, refusal};
 use crate::Result;
 use crate::error::refused;
 
@@ -52,7 +52,7 @@ impl Link {
         match self.api::<GetMessageReply>(what, &format!("STREAM.MSG.GET.{stream}"), which).await? {
             Ok(answer) => decode_message(what, answer.message).map(Some),
             Err(error) if error.error_code().0 == MESSAGE_NOT_FOUND => Ok(None),
-            Err(error) => Err(refused(what, error)),
+            Err(error) => Err(refusal(what, &error)),
         }
     }
 

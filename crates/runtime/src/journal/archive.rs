@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::index::OpenIntents;
 use super::segments::{self, ArchivedPrefix, segment_path, sync_parent};
 use super::{JournalError, Record, RecordPosition, Tail};
-use crate::internal::audit::AuditEvent;
+use crate::journal::views::AuditEvent;
 
 /// What [`archive`] did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

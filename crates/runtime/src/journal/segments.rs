@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::line::{hex, parse_line};
 use super::{Entry, JournalError};
-use crate::internal::audit::AuditEvent;
+use crate::journal::views::AuditEvent;
 
 /// The extension of the directory of a log's sealed segments.
 pub(super) const DIRECTORY_EXTENSION: &str = "segments";

@@ -28,7 +28,7 @@ use super::notes::ActionNote;
 use super::pages::{ENTRY_BYTES, MAGIC, Observation, PAGE_ENTRIES, PageIndex, progress_number, seconds, short_key};
 use super::spelling::{stored_spelling, update_mark};
 use super::{Activity, ClearedMark, MARKS, OWN, PAGES, protections, state_subject};
-use crate::internal::documents::Listing;
+use crate::documents::Listing;
 
 /// The longest gap between two observations that counts as idle time, in seconds.
 const MAX_IDLE_GAP_S: u32 = 7 * 86_400;

@@ -8,8 +8,8 @@ use trimtab_policy::StoredProtections;
 use trimtab_runtime::worker::Failure;
 
 use super::{Activity, PROTECTED};
+use crate::documents::bug;
 use crate::internal::Guard;
-use crate::internal::documents::bug;
 use crate::internal::record::record_removal;
 
 /// The target names of a command that runs without a configuration.

@@ -14,7 +14,7 @@ use trimtab_runtime::worker::Failure;
 use super::blocked::Loss;
 use super::record::{Resolution, StoreRecord, was_removed};
 use crate::activity::{PROTECTED, Stored};
-use crate::internal::documents::list_documents;
+use crate::documents::list_documents;
 
 /// The protections of all targets at one time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use trimtab_target_api::{Batcher, Class};
 use super::backup::{Backup, MemoryState};
 use super::blocked::{Blocked, Loss};
 use super::record::Cluster;
-use crate::internal::documents::bug;
+use crate::documents::bug;
 
 const PREFIX: &str = "protections-";
 

@@ -11,7 +11,7 @@ use trimtab_target_api::internal::is_same_cluster;
 use uuid::Uuid;
 
 use super::SavedProtection;
-use super::documents::{put, put_if};
+use crate::documents::{put, put_if};
 
 const KEY: &str = "store";
 

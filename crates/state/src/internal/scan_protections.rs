@@ -9,7 +9,7 @@ use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
 use super::guard::Guard;
-use crate::internal::documents::bug;
+use crate::documents::bug;
 
 pub(super) struct ScanProtections {
     pub(super) guard: Arc<Guard>,

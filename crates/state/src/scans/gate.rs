@@ -9,7 +9,7 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use super::{BUCKET, Scans, decode};
-use crate::internal::documents::{Listing, put, put_if};
+use crate::documents::{Listing, put, put_if};
 
 /// Decides whether the decisions of a finished scan may be executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

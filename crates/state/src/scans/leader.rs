@@ -9,7 +9,7 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use super::{BUCKET, Scans};
-use crate::internal::documents::{Listing, put_if};
+use crate::documents::{Listing, put_if};
 
 /// The heartbeat timeout of a leader. After it, another scan may lead, and executors stop waiting for the leader's scan
 /// to end.

@@ -6,7 +6,7 @@ use trimtab_events::key_of;
 use trimtab_runtime::worker::Failure;
 
 use super::{BUCKET, Scans, decode};
-use crate::internal::documents::Listing;
+use crate::documents::Listing;
 
 /// A scheduled rescan of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

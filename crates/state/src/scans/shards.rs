@@ -7,7 +7,7 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use super::{BUCKET, Progress, SHARDS_PAGE, Scans};
-use crate::internal::documents::put_if;
+use crate::documents::put_if;
 
 impl Scans {
     /// The progress of a running scan.

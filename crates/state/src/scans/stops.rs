@@ -8,7 +8,7 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use super::Scans;
-use crate::internal::documents::put_if;
+use crate::documents::put_if;
 
 /// One document for all targets, beside the protections: only there may both executors and operators write on NATS.
 const KEY: &str = "stops";

@@ -94,6 +94,8 @@ fn api_reports_and_recovers_what_the_command_would() {
     fs::write(top.path().join("server.properties"), format!("log.dirs={}\n", dir.display())).unwrap();
     let expected = report(&recover(&dir, &["--check", "--output", "json"]).exits(0));
     let ends = |report: &RunReport| report.dirs[0].partitions.iter().map(|one| one.log_end).collect::<Vec<_>>();
+    let unfinished = trimtab::api::recover(&options.clone().dry_run().time_limit(std::time::Duration::ZERO)).unwrap();
+    assert_eq!((unfinished.is_complete(), unfinished.cut_bytes()), (false, None));
     for (options, state) in [(options.clone().dry_run(), DirState::WouldRecover), (options, DirState::Recovered)] {
         let recovery = trimtab::api::recover(&options).unwrap();
         let found: RunReport = serde_json::from_str(&recovery.to_json().unwrap()).unwrap();

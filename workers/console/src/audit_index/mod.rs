@@ -44,8 +44,7 @@ pub(crate) struct Action {
     pub(crate) id: i64,
     #[serde(skip)]
     pub(crate) target: String,
-    /// False if the size is unknown, which the released API cannot express.
-    #[serde(skip)]
+    /// False if the size is unknown. `bytes` is then 0, or `predicted_bytes` while the action is in progress.
     pub(crate) has_size: bool,
     /// When the action started, in milliseconds since the Unix epoch.
     pub(crate) begun_ms: i64,

@@ -24,6 +24,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use trimtab_events::Proposed;
 use trimtab_events::internal::count;
+use trimtab_policy::internal::load::SHARED_CAUSE;
 use trimtab_policy::internal::load::advice::Advice;
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::values::show_bytes;
@@ -228,7 +229,9 @@ fn reasons(all: &[trimtab_events::Reason]) -> Markup {
                         @if let Some(advice) = Advice::of(std::slice::from_ref(reason)) { (holds::script(&advice)) }
                         @else if !reason.inputs.is_empty() {
                             div class="quiet small" {
-                                @for (name, value) in &reason.inputs { code { (name) "=" (value) } " " }
+                                @for (name, value) in reason.inputs.iter().filter(|(name, _)| *name != SHARED_CAUSE) {
+                                    code { (name) "=" (value) } " "
+                                }
                             }
                         }
                     }

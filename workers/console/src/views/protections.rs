@@ -30,8 +30,7 @@ pub(crate) struct MarkView {
     pub(crate) says: String,
     /// Bytes that would be freed.
     pub(crate) bytes: i64,
-    /// False if `bytes` is unknown, which the released API cannot express.
-    #[serde(skip)]
+    /// False if `bytes` is unknown, and therefore 0.
     pub(crate) has_size: bool,
     /// The user who protected the subscriber, if it is protected.
     pub(crate) protected_by: Option<String>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::StreamExt;
 use tracing::Instrument;
+use trimtab_events::internal::measured_bytes;
 use trimtab_events::{Decision, PlanDocument, PlanNotes, Reason, Verdict};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
@@ -67,7 +68,9 @@ impl Outcome {
                     trimtab_events::Status::Skipped => Status::Skipped,
                     trimtab_events::Status::Failed => Status::Failed,
                 };
-                let freed = known_bytes(&outcome.subject, outcome.freed_bytes, &outcome.reasons);
+                let (name, verdict, reasons) = (outcome.status.name(), outcome.verdict.name(), &outcome.reasons);
+                let freed = measured_bytes(name, verdict, outcome.freed_bytes, outcome.predicted_bytes, reasons)
+                    .and_then(|bytes| known_bytes(&outcome.subject, bytes, reasons));
                 (status, freed.filter(|_| matches!(status, Status::Done | Status::Skipped)), outcome.reasons)
             }
             Err(error @ Failure::Later { .. }) => (Status::Skipped, Some(0), only(CANCELLED, error)),
@@ -91,7 +94,8 @@ impl Outcome {
         self.status
     }
 
-    /// The freed bytes, for one replica. `None` if that is unknown.
+    /// The freed bytes, for one replica. `None` if that is unknown. For JetStream it is the decrease in the stream's
+    /// size, which is too low if messages arrived meanwhile or the server was still removing some.
     pub fn freed_bytes(&self) -> Option<u64> {
         self.freed_bytes
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use trimtab_runtime::internal::audit::kind_name;
-use trimtab_runtime::journal::{self, Record};
+use trimtab_runtime::journal::{self, Record, Tail};
 
 use super::{Error, Result, Settings};
 use crate::config::ProcessConfig;
@@ -52,7 +52,10 @@ impl AuditLog {
     /// # Errors
     /// If nothing has been recorded, or a file cannot be read or was changed.
     pub fn verify(&self) -> Result<u64> {
-        let verify = |file: &PathBuf| journal::verify(file, None).map(|chain| chain.records).map_err(Error::new);
+        let verify = |file: &PathBuf| {
+            let mut log = Tail::new(file);
+            Ok(log.verify(None).map_err(Error::new)?.records - log.skipped())
+        };
         self.files().map_err(Error)?.iter().map(verify).sum()
     }
 

@@ -24,6 +24,8 @@ pub struct Client {
 
 impl Client {
     /// Selects one of [`Settings::targets`] without contacting it, for example to protect a resource while it is down.
+    /// Without `[targets]`, another system's name selects that system, as `--target` does. The settings must have the
+    /// target's address; `NATS_URL` does not supply it.
     ///
     /// # Errors
     /// If there is no such target, or a file that its settings name is invalid.

@@ -8,6 +8,9 @@ use anyhow::Context as _;
 use futures::future::BoxFuture;
 use trimtab_events::{PlanDocument, PlanItem, Reason, STORAGE, StorageTotals};
 use trimtab_runtime::internal::systems::Profile;
+use trimtab_scanner::internal::caveats::{
+    REMOTE_COPIES, describe_side_effects, describe_unmeasured, purges_stream, unmeasured_ledgers,
+};
 use trimtab_scanner::internal::read_plan;
 
 use super::{Client, Error, Result, Scope};
@@ -33,6 +36,9 @@ impl Client {
 
     /// [`Client::plan`], which also records its observations, as `plan --remember` does. A subscriber is stale, and a
     /// ledger is an orphan, only after several recorded scans.
+    ///
+    /// # Errors
+    /// Also if the observations cannot be recorded, for example while a plan is applied in the same state directory.
     pub fn plan_and_remember(&self, scope: &Scope) -> impl Future<Output = Result<Plan>> + Send + use<> {
         self.create_plan(scope.clone(), true)
     }
@@ -81,7 +87,8 @@ impl Plan {
     /// What applying the plan would do.
     pub fn totals(&self) -> Totals {
         let plan = &self.document.plan;
-        let is_known = self.items().all(|item| !item.is_action() || item.bytes().is_some());
+        let is_known = unmeasured_ledgers(&self.document.notes) == 0
+            && self.items().all(|item| !item.is_action() || item.bytes().is_some());
         Totals {
             actions: plan.totals.proposed.acts,
             bytes: is_known.then_some(plan.totals.proposed.bytes),
@@ -89,9 +96,15 @@ impl Plan {
         }
     }
 
-    /// The parts that could not be read, and the rules, protections and scopes that matched nothing.
-    pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        self.document.plan.problems.iter().chain(&self.document.notes.warnings).map(String::as_str)
+    /// What to review before [`Client::apply`]: deletions beyond the totals, copies that could not be checked, the parts
+    /// that could not be read, and the rules, protections and scopes that matched nothing.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let PlanDocument { plan, notes } = &*self.document;
+        let purges =
+            plan.items.iter().any(|item| item.decision.is_some() && purges_stream(item.verdict, &item.subject));
+        let remote_copies = purges.then(|| REMOTE_COPIES.replace('\n', " "));
+        let losses = [describe_unmeasured(notes), describe_side_effects(notes), remote_copies];
+        losses.into_iter().flatten().chain(plan.problems.iter().chain(&notes.warnings).cloned())
     }
 }
 

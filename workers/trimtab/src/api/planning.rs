@@ -96,8 +96,11 @@ impl Client {
     ) -> anyhow::Result<Scanned> {
         let configs = std::slice::from_ref(&*self.config);
         let evidence_log = open_evidence_log(configs)?;
-        let session = PlanSession::open(configs, remember, &self.stop).await?;
+        let mut session = PlanSession::open(configs, remember, &self.stop).await?;
         let scanned = async {
+            if let Some(error) = session.history_error.take() {
+                return Err(error.context("cannot add the scan to the history"));
+            }
             let input = unless_stopped(&self.stop, PlanInput::connect(&self.config, evidence_log.as_ref())).await?;
             session
                 .scan(ScanRequest { explain, is_saved: true, ..ScanRequest::new(&self.config, &input, scope) }, each)
@@ -120,6 +123,8 @@ pub(crate) struct PlanSession {
     root: Process,
     remember: bool,
     writes_history: bool,
+    /// Why the store could not be locked for `remember`.
+    history_error: Option<anyhow::Error>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -139,8 +144,9 @@ impl PlanSession {
                 describe_error(&e)
             ));
         }
-        let (root, writes_history) = open_store(&configs[0], remember).await.context("cannot read the protections")?;
-        Ok(PlanSession { root, remember, writes_history, stop: stop.clone() })
+        let (root, history_error) = open_store(&configs[0], remember).await.context("cannot read the protections")?;
+        let writes_history = remember && history_error.is_none();
+        Ok(PlanSession { root, remember, writes_history, history_error, stop: stop.clone() })
     }
 
     /// Scans one target, and passes the items to `each`. Several scans can run concurrently.
@@ -193,18 +199,16 @@ impl PlanSession {
     }
 }
 
-/// Also returns whether history may be written.
-async fn open_store(config: &ProcessConfig, remember: bool) -> anyhow::Result<(Process, bool)> {
+/// Falls back to reading a local store that cannot be locked, and also returns the cause then.
+async fn open_store(config: &ProcessConfig, remember: bool) -> anyhow::Result<(Process, Option<anyhow::Error>)> {
     let open = |access| Process::open_store(config.clone(), access);
-    if remember {
-        match open(StoreAccess::Exclusive).await {
-            Err(e) if !config.has_shared_store() => {
-                terminal::warn(format!("this scan is not added to the history: {}", describe_error(&e)))
-            }
-            opened => return Ok((opened?, true)),
+    match open(if remember { StoreAccess::Exclusive } else { StoreAccess::ReadOnly }).await {
+        Err(e) if remember && !config.has_shared_store() => {
+            terminal::warn(format!("this scan is not added to the history: {}", describe_error(&e)));
+            Ok((open(StoreAccess::ReadOnly).await?, Some(e)))
         }
+        opened => Ok((opened?, None)),
     }
-    Ok((open(StoreAccess::ReadOnly).await?, false))
 }
 
 /// Adds what `apply` verifies before its first action. Only a plan that `is_saved` names a local directory.

@@ -15,7 +15,8 @@ impl Client {
     /// Keeps trimtab from acting on a resource and everything below it, as `trimtab protect` does. `name` can be a
     /// glob. A server's own policies can still delete the data; a plan reports that for Pulsar.
     ///
-    /// Returns a warning if the name matches nothing, or could not be looked up. The protection is stored either way.
+    /// Returns a warning if the name matches nothing or could not be looked up, or if the store may have lost other
+    /// protections. The protection is stored either way.
     ///
     /// # Errors
     /// If the name is malformed or of another system, `by` is empty, `until` has passed, or the store fails.
@@ -49,7 +50,11 @@ impl Client {
         let journal = wiring::open_audit_log(&self.config, "protect", Clock::system())?;
         let process = Process::open_store(ProcessConfig::clone(&self.config), StoreAccess::Shared).await?;
         let result = match process.protections(journal).apply(&protection, remove).await {
-            Ok(()) if !remove => Ok(process.check_protected_name(name).await.warning(name)),
+            Ok(()) if !remove => {
+                let blocked = process.guard.check().await.err().map(|blocked| format!("no action runs: {blocked}"));
+                let warnings = process.check_protected_name(name).await.warning(name).into_iter().chain(blocked);
+                Ok(warnings.reduce(|first, second| format!("{first}\n{second}")))
+            }
             result => result.map(|()| None),
         };
         process.shut_down().await;

@@ -74,9 +74,11 @@ impl Recovery {
         matches!(self.0.outcome, Outcome::NothingToDo | Outcome::Recovered)
     }
 
-    /// The bytes that were cut from the logs, or would be.
-    pub fn cut_bytes(&self) -> u64 {
-        self.0.dirs.iter().flat_map(|dir| &dir.partitions).map(PartitionReport::lost_bytes).sum()
+    /// The bytes that were cut from the logs, or would be. `None` unless the recovery is complete; the report then
+    /// has the figures of the partitions that were finished.
+    pub fn cut_bytes(&self) -> Option<u64> {
+        let partitions = self.0.dirs.iter().flat_map(|dir| &dir.partitions);
+        self.is_complete().then(|| partitions.map(PartitionReport::lost_bytes).sum())
     }
 
     /// One message for each failure or refusal.

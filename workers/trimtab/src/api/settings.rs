@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use super::{Error, Result};
-use crate::config::{ProcessConfig, check_variables};
-use crate::terminal::warn_once;
+use crate::config::{ProcessConfig, refuse_unknown_variables};
 
 /// A configuration file, in the format that the commands read.
 #[derive(Debug, Clone)]
@@ -15,10 +14,11 @@ impl Settings {
     /// `rustls` provider, unless it has one.
     ///
     /// # Errors
-    /// If the file cannot be read, or a key or variable is unknown or invalid.
+    /// If the file cannot be read, or a key or variable is unknown or invalid. The commands only warn about some
+    /// unknown variables.
     pub fn load(file: impl AsRef<Path>) -> Result<Settings> {
         let _ = rustls::crypto::ring::default_provider().install_default();
-        warn_once(check_variables(Vec::new).map_err(Error::new)?);
+        refuse_unknown_variables().map_err(Error::new)?;
         ProcessConfig::load(Some(file.as_ref())).map(Settings).map_err(Error::new)
     }
 

@@ -1,21 +1,18 @@
 //! `status`: shows the workers, the queues and the last scans, and names what keeps work from advancing.
 
+mod bus;
 #[cfg(feature = "nats")]
 mod discovery;
-mod last_scan;
-mod pipeline;
 mod print;
-mod problems;
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use trimtab_state::internal::{Blocked, Guard, Stops};
+use trimtab_state::internal::status::{Kind, Pipeline, Problem, TargetStatus, diagnose, read_target, stopped_targets};
+use trimtab_state::internal::{Blocked, Guard};
 use trimtab_state::scans::Scans;
 
-use self::last_scan::TargetStatus;
-pub(super) use self::pipeline::{Patience, Pipeline};
-pub(super) use self::problems::{Kind, Problem};
+pub(super) use self::bus::{Patience, read_pipeline};
 use super::args::{StatusArgs, use_context_as_bus};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
@@ -65,7 +62,7 @@ async fn read_report(
     let scans = Scans::new(backends.store.clone());
     let guard = open_guard(config, backends.store.clone(), wiring::StoreAccess::ReadOnly);
     let (mut pipeline, scanned, stopped, mut found) = tokio::join!(
-        Pipeline::read(&backends, Patience::Thorough),
+        read_pipeline(&backends, Patience::Thorough),
         scans.scanned_targets(),
         stopped_targets(&scans, selected),
         protection_problems(&guard, sections)
@@ -83,27 +80,16 @@ async fn read_report(
             Err(error) => found.push(Problem::unknown("the list of scanned targets", error)),
         }
     }
-    found.extend(problems::of_pipeline(&pipeline, &active));
+    found.extend(diagnose(&pipeline, &active));
     let mut targets = Vec::new();
     for name in shown {
         let follows = config.follow.enabled || pipeline.follows(&name);
-        targets.push(last_scan::read(&scans, name, follows, config.nats.url.is_some(), &mut found).await);
+        targets.push(read_target(&scans, name, follows, config.nats.url.is_some(), &mut found).await);
     }
-    let dead_letters = pipeline::count_dead_letters(&backends, &mut found).await;
+    let dead_letters = bus::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
     let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
     Ok(Report { store: wiring::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
-}
-
-async fn stopped_targets(scans: &Scans, selected: &[String]) -> Vec<Problem> {
-    match Stops(scans).all().await {
-        Ok(stops) => stops
-            .iter()
-            .filter(|stop| selected.is_empty() || selected.contains(&stop.target))
-            .map(|stop| Problem::new(Kind::TargetStopped, Some(&stop.target), &stop.to_string()))
-            .collect(),
-        Err(error) => vec![Problem::unknown("the list of stopped targets", error)],
-    }
 }
 
 /// What would block an action of this state directory. Running workers report their own through their checks.
@@ -115,9 +101,4 @@ async fn protection_problems(root: &Guard, targets: &[ProcessConfig]) -> Vec<Pro
         _ => Problem::new(Kind::Protections, None, &format!("no action runs: {blocked}")),
     });
     problems.collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-/// The problems of one target's workers and queues.
-pub(super) fn problems_of_target(pipeline: &Pipeline, target: &str) -> Vec<Problem> {
-    problems::of_pipeline(pipeline, &[target.to_owned()].into())
 }

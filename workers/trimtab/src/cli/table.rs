@@ -21,7 +21,8 @@ pub(crate) use holds::print_unsecured;
 pub(crate) use result::{headline, proposed};
 pub(crate) use storage::{print_freed_storage, print_planned_storage};
 pub(crate) use summary::{survey, tally, totals};
-pub(crate) use terms::{REMOTE_COPIES, describe_freed, ledger_size, purges_stream};
+pub(crate) use terms::{describe_freed, ledger_size};
+pub(crate) use trimtab_runtime::internal::printable;
 
 use crate::config::show_bytes;
 
@@ -42,11 +43,6 @@ pub(crate) fn print(table: &Table) {
     for line in table.lines() {
         println!("{}", line.trim_end());
     }
-}
-
-/// Escapes control characters, which a terminal would interpret.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 pub(crate) fn size(bytes: u64) -> String {

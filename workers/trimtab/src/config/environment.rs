@@ -64,7 +64,20 @@ pub(crate) fn check_variables(flags: fn() -> Vec<String>) -> Result<Vec<String>,
         Some(advice) => Err(ConfigError(format!("{PREFIX}{name} is not a setting; unset it, and {advice}"))),
         None => Ok(format!("{PREFIX}{name} is not a setting and is ignored")),
     };
-    variables().into_keys().filter(|name| find_key(name).is_none()).map(check).collect()
+    unknown_variables().map(check).collect()
+}
+
+/// For a program that embeds trimtab. It may show no warnings, and a variable such as `TRIMTAB_EXCLUDE` can be meant to
+/// keep data.
+pub(crate) fn refuse_unknown_variables() -> Result<(), ConfigError> {
+    // Images often record their version in `TRIMTAB_VERSION`.
+    let Some(name) = unknown_variables().find(|name| name != "VERSION") else { return Ok(()) };
+    let advice = suggest(&name, &[]).unwrap_or_else(|| "use a configuration key or an argument instead".to_owned());
+    Err(ConfigError(format!("{PREFIX}{name} is not a setting; unset it, and {advice}")))
+}
+
+fn unknown_variables() -> impl Iterator<Item = String> {
+    variables().into_keys().filter(|name| find_key(name).is_none())
 }
 
 fn suggest(name: &str, flags: &[String]) -> Option<String> {

@@ -1,10 +1,19 @@
 //! The commands and the API, on a system that neither of them names.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+
+use trimtab_audit::internal::list_actions;
+use trimtab_events::Proposed;
+use trimtab_runtime::journal;
 
 use crate::api::{AuditLog, Client, ErrorKind, Plan, Scope, Settings, Status};
 use crate::cli::{Exit, run_for_test};
+use crate::config::ProcessConfig;
+use crate::process::Process;
+use crate::wiring::{STORE_FILE, StoreAccess};
 
 const QUEUES: [&str; 3] = ["mail", "news", "print"];
 const RULES: &str = "rules = [{ ttl = '1d', override = true, allow_unguarded = true }]";
@@ -41,6 +50,10 @@ impl Fixture {
         let settings = Settings::load(self.configure(&target)).unwrap();
         assert_eq!(settings.targets().collect::<Vec<_>>(), ["east"]);
         (Client::new(&settings, "east").unwrap(), AuditLog::open(&settings).unwrap())
+    }
+
+    fn audit_files(&self) -> Vec<PathBuf> {
+        journal::list_files(&self.path("state/audit")).unwrap()
     }
 
     fn messages(&self) -> [usize; 3] {
@@ -112,4 +125,84 @@ async fn refused_calls_have_a_kind_and_change_nothing() {
     client.stop();
     assert_eq!(client.apply(&small, "storage").await.unwrap_err().kind(), ErrorKind::Interrupted);
     assert_eq!([fixture.messages(), other.messages()], [[5; 3]; 2]);
+}
+
+#[tokio::test]
+async fn unmeasured_bytes_are_unknown() {
+    let fixture = Fixture::new();
+    std::fs::rename(fixture.path("spool/news"), fixture.path("spool").join(super::UNMEASURED)).unwrap();
+    let (client, _) = fixture.client("");
+    let outcomes = client.apply(&client.plan(&Scope::all()).await.unwrap(), "storage").await.unwrap();
+    let expected = BTreeMap::from([("mail", Some(300)), ("print", Some(300)), (super::UNMEASURED, None)]);
+    assert!(outcomes.iter().all(|one| one.status() == Status::Done), "{outcomes:?}");
+    assert_eq!(BTreeMap::from_iter(outcomes.iter().map(|one| (one.subject(), one.freed_bytes()))), expected);
+    let listed = list_actions(&fixture.audit_files(), "").unwrap();
+    let listed = listed.iter().map(|one| (one.subject.as_str(), one.bytes.map(i64::unsigned_abs)));
+    assert_eq!(BTreeMap::from_iter(listed), expected);
+}
+
+#[tokio::test]
+async fn archived_records_do_not_count_as_verified() {
+    let fixture = Fixture::new();
+    let (client, log) = fixture.client("audit.segment_size = '1KiB'");
+    client.apply(&client.plan(&Scope::all()).await.unwrap(), "storage").await.unwrap();
+    let before = log.verify().unwrap();
+    for file in fixture.audit_files() {
+        journal::archive(&file, &fixture.path("archive"), |_| None).unwrap();
+    }
+    let mut remaining = 0;
+    log.records(|_| remaining += 1).unwrap();
+    assert!(remaining < before, "nothing was archived");
+    assert_eq!(log.verify().unwrap(), remaining);
+}
+
+#[tokio::test]
+async fn scan_that_cannot_be_remembered_is_an_error() {
+    let fixture = Fixture::new();
+    let (client, _) = fixture.client("");
+    client.plan_and_remember(&Scope::all()).await.unwrap();
+    let config = ProcessConfig::load(Some(&fixture.path("t.toml"))).unwrap();
+    let holder = Process::open_store(config, StoreAccess::Exclusive).await.unwrap();
+    assert_eq!(client.plan_and_remember(&Scope::all()).await.unwrap_err().kind(), ErrorKind::Failed);
+    assert_eq!(client.plan(&Scope::all()).await.unwrap().totals().actions(), 3);
+    holder.shut_down().await;
+}
+
+#[tokio::test]
+async fn protect_reports_a_lost_store() {
+    let fixture = Fixture::new();
+    let (client, _) = fixture.client("");
+    assert_eq!(client.protect("mail", "legal", None).await.unwrap(), None);
+    std::fs::remove_file(fixture.path("state").join(STORE_FILE)).unwrap();
+    let warning = client.protect("news", "legal", None).await.unwrap();
+    assert!(warning.as_ref().is_some_and(|warning| warning.contains("no action runs")), "{warning:?}");
+}
+
+#[tokio::test]
+async fn plan_warns_of_what_its_totals_omit() {
+    let fixture = Fixture::new();
+    let mut plan = fixture.client("").0.plan(&Scope::all()).await.unwrap();
+    assert_eq!(plan.warnings().count(), 0);
+    let document = Arc::make_mut(&mut plan.document);
+    document.notes.accounting.get_or_insert_default().possibly_freed_ledgers = 2;
+    document.notes.side_effects = Some(Proposed { acts: 0, ledgers: 5, bytes: 1024 });
+    document.plan.items[0].subject = "jetstream://$G/mail".to_owned();
+    assert_eq!(plan.totals().bytes(), None);
+    let warnings = plan.warnings().collect::<Vec<_>>().join("\n");
+    for expected in ["2 last ledgers", "3 more ledgers", "Mirrors and sources"] {
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+}
+
+/// Runs itself again, because a test cannot set a variable safely.
+#[test]
+fn variable_that_looks_like_an_exclusion_is_refused() {
+    if std::env::var_os("TRIMTAB_EXCLUDE").is_some() {
+        let error = Settings::load(Fixture::new().configure("")).unwrap_err();
+        return assert!(error.kind() == ErrorKind::Invalid && error.to_string().contains("TRIMTAB_EXCLUDE"), "{error}");
+    }
+    let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = test.arg("looks_like_an_exclusion").env("TRIMTAB_EXCLUDE", "mail").output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("1 passed"), "{printed}");
 }

@@ -9,9 +9,9 @@ use tracing::{info, warn};
 use super::database::{self, Checkpoint, Database, DatabaseError};
 use super::keys::key_of_record;
 use super::{Index, State};
-use crate::internal::audit::AuditEvent;
 use crate::journal::reader::read_head_at;
 use crate::journal::segments::{self, ChainPosition};
+use crate::journal::views::AuditEvent;
 use crate::journal::{JournalError, RecordKind, RecordPosition, Tail};
 
 /// The index is saved after this many records or bytes. That bounds its memory and what a start must read.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trimtab_target_api::internal::is_same_cluster;
 
-use crate::internal::audit::{AuditEvent, OutcomeView};
+use crate::journal::views::{AuditEvent, OutcomeView};
 use crate::journal::{RecordKind, RecordPosition, key_of_recovery};
 
 /// The key that identifies a record among those that must be written only once. Each part ends with a newline, so the

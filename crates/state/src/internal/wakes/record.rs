@@ -9,7 +9,7 @@ use trimtab_runtime::worker::Failure;
 
 use super::claim::Holder;
 use crate::activity::OWN;
-use crate::internal::documents::{bug, put_if};
+use crate::documents::{bug, put_if};
 
 /// The key is the same for all sources of a cluster.
 pub(crate) const KEY_PREFIX: &str = "woken.";

@@ -104,7 +104,8 @@ fn steps(terms: Terms, record: &Record, intended_ms: Option<i64>) -> Vec<Step> {
             .optional("not acted on before", notice.not_before_ms().map(timestamp))
             .optional("would free, bytes", notice.bytes().map(|bytes| terms.size(bytes))),
         AuditEvent::Undo(request) => step("undone", "undo started").fact("by", request.by()),
-        AuditEvent::Undone(result) if result.done() != Some(false) => step("undone", "the action was undone"),
+        AuditEvent::Undone(result) if result.done() == Some(true) => step("undone", "the action was undone"),
+        AuditEvent::Undone(result) if result.done().is_none() => step("undone", "the result of the undo is unknown"),
         AuditEvent::Undone(result) if result.messages().is_some() => step("undone", "the action was partly undone"),
         AuditEvent::Undone(_) => step("undone", "the action was not undone"),
         AuditEvent::Recovery(recovery) => step("recovered", recovery.state())

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use trimtab_disk::BookieDisk;
-use trimtab_events::{Verdict, ledger_of_subject, split_subscriber};
+use trimtab_disk::internal::{name_ledger, record_planned};
 use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::internal::audit::{AuditEvent, target_of};
@@ -67,15 +67,7 @@ pub(super) async fn look_up(
         }
     }
     name_deleted_ledgers(config, &mut table);
-    for decision in plan.iter().flat_map(|(_, plan)| &plan.items).filter_map(|item| item.decision.as_ref()) {
-        // A mark only starts a grace period.
-        let freed =
-            decision.ledgers.iter().chain(&decision.offloaded_copies).filter(|_| decision.verdict != Verdict::Mark);
-        for id in freed {
-            name_ledger(&mut table, *id, &decision.subject);
-            table.get_mut(*id).into_iter().for_each(|row| row.deleted = true);
-        }
-    }
+    plan.iter().for_each(|(_, plan)| record_planned(&mut table, plan));
     Ok(table)
 }
 
@@ -129,12 +121,5 @@ fn name_deleted_ledgers(config: &ProcessConfig, table: &mut LedgerTable) {
         if let Err(e) = read {
             table.add_warning(format!("some deleted ledgers may lack their topic: {e}"));
         }
-    }
-}
-
-/// Attributes a ledger without a topic to the subject of an action.
-fn name_ledger(table: &mut LedgerTable, id: i64, subject: &str) {
-    if ledger_of_subject(subject).is_none() && table.get(id).is_some_and(|row| row.topic.is_none()) {
-        table.set_topic(id, split_subscriber(subject).map_or(subject, |(topic, _)| topic));
     }
 }

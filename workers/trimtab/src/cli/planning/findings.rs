@@ -1,8 +1,8 @@
 //! The result of planning one target, and the parts of it that `plan` and a dry run both print.
 
-use trimtab_events::internal::count;
 use trimtab_events::{PlanItem, ScanReport};
 use trimtab_runtime::internal::systems::Profile;
+use trimtab_scanner::internal::caveats::{describe_side_effects, describe_unmeasured};
 use trimtab_scanner::plan::Spool;
 use trimtab_state::caps::Caps;
 use trimtab_state::internal::sufficient_caps;
@@ -52,18 +52,10 @@ impl Findings {
             || self.scanned.backlogs.subscribers.count + self.scanned.backlogs.streams.count > 0;
         let over_limit = self.exceeded_limit(config).is_some();
         println!("{}", table::headline(&self.scanned.planned.report, has_findings, over_limit, config.system));
-        let unknown = self.scanned.head.notes.accounting.as_ref().map_or(0, |all| all.possibly_freed_ledgers);
-        if unknown > 0 {
-            println!(
-                "{} may also be freed, size unknown. No figure or byte limit includes that.",
-                count(unknown, "last ledger")
-            );
-        }
-        table::print_planned_storage(self.scanned.head.notes.storage.as_ref());
-        if let Some(more) = self.scanned.head.notes.side_effects.filter(|more| more.ledgers > unknown) {
-            let (ledgers, size) = (count(more.ledgers - unknown, "more ledger"), table::size(more.bytes));
-            println!("Brokers may delete {ledgers} ({size}) by their own policies. That counts towards the limits.");
-        }
+        let notes = &self.scanned.head.notes;
+        describe_unmeasured(notes).iter().for_each(|sentence| println!("{sentence}"));
+        table::print_planned_storage(notes.storage.as_ref());
+        describe_side_effects(notes).iter().for_each(|sentence| println!("{sentence}"));
     }
 
     pub(crate) fn print_groups(&self, system: &Profile) {

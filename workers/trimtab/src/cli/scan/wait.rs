@@ -6,11 +6,12 @@ use std::pin::pin;
 use futures::future::{Either, select};
 use trimtab_events::{Scope, Trigger};
 use trimtab_runtime::internal::systems::Profile;
+use trimtab_state::internal::status::{Kind, diagnose};
 use trimtab_state::scans::Gate;
 
 use crate::cli::progress::show_stored_during;
 use crate::cli::run::with_notes;
-use crate::cli::status::{Kind, Patience, Pipeline, problems_of_target};
+use crate::cli::status::{Patience, read_pipeline};
 use crate::cli::{Context, Exit, table};
 use crate::process::Process;
 
@@ -20,7 +21,7 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     let once = process.single_scan().inner;
     let mut scanning = pin!(show_stored_during(once.wait_for_end(scan), &process.scans, &process.config, Some(scan)));
     let mut checking =
-        pin!(async { problems_of_target(&Pipeline::read(&process.backends, Patience::Brief).await, target) });
+        pin!(async { diagnose(&read_pipeline(&process.backends, Patience::Brief).await, &[target.to_owned()].into()) });
     let (gate, problems) = match select(&mut scanning, &mut checking).await {
         Either::Left((gate, _)) => (gate?, None),
         Either::Right((problems, _)) => {

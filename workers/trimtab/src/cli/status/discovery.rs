@@ -8,9 +8,10 @@ use futures::future::try_join_all;
 use futures::{Stream, StreamExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use trimtab_state::internal::status::{Keys, Worker};
 use trimtab_target_api::internal::response_timeout;
 
-use super::pipeline::{Keys, Patience, Worker};
+use super::Patience;
 use crate::micro::{self, ADVERTISED, Advertised};
 
 /// The services, in the order of the pipeline.

@@ -1,10 +1,9 @@
 //! Prints the status as text.
 
 use trimtab_bus::Role;
+use trimtab_state::internal::status::{Pipeline, Queue, TargetStatus, Worker};
 
 use super::Report;
-use super::last_scan::TargetStatus;
-use super::pipeline::{Pipeline, Queue, Worker};
 use crate::cli::table::{self, printable};
 
 pub(super) fn print_report(report: &Report, has_bus: bool) {

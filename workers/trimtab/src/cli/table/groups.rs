@@ -9,9 +9,10 @@ use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_policy::internal::load::{NOT_WOKEN, SHARED_CAUSE, UNSAFE_LOAD};
 use trimtab_policy::not_evaluated;
 use trimtab_runtime::internal::systems::{Profile, Storage};
+use trimtab_scanner::internal::caveats::{REMOTE_COPIES, purges_stream};
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 
-use super::{REMOTE_COPIES, print, print_unsecured, printable, purges_stream, table};
+use super::{print, print_unsecured, printable, table};
 use crate::config::show_bytes;
 
 /// The totals of one namespace.

@@ -1,20 +1,9 @@
 //! Describes amounts and resources in the terms of each system.
 
-use trimtab_events::Verdict;
 use trimtab_events::internal::count;
-use trimtab_events::names::Naming;
 use trimtab_runtime::internal::systems::{Profile, Storage};
 
 use crate::config::show_bytes;
-
-/// Shown once for a plan with a JetStream purge.
-pub(crate) const REMOTE_COPIES: &str = "This plan purges streams. Mirrors and sources in other accounts, in other \
-    JetStream domains or on leaf nodes\ncannot be seen and were not checked. \
-    `trimtab protect STREAM --by NAME` keeps such a stream.";
-
-pub(crate) fn purges_stream(verdict: Verdict, subject: &str) -> bool {
-    verdict == Verdict::Purge && Naming::split(subject).0 == Some(Naming::JetStream)
-}
 
 /// The size of some ledgers.
 pub(crate) fn ledger_size(bytes: i64, system: &Profile) -> String {

@@ -6,7 +6,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
-use trimtab_events::internal::FromJson;
+use trimtab_events::internal::{FromJson, measured_bytes};
 use trimtab_events::{Outcome, Reason};
 
 use crate::journal::{Record, RecordKind};
@@ -222,5 +222,11 @@ impl OutcomeView<'_> {
     /// The number of freed ledgers, also if their list is abridged.
     pub fn freed_count(self) -> u64 {
         Outcome::freed_count_of(self.0)
+    }
+
+    /// The freed bytes, unless they were not measured.
+    pub fn measured_bytes(self) -> Option<i64> {
+        let predicted = self.predicted_bytes().unwrap_or(0);
+        measured_bytes(self.status(), self.verdict(), self.freed_bytes()?, predicted, &self.reasons())
     }
 }

@@ -1,4 +1,4 @@
-//! The current or last scan of a target.
+//! The current or last scan of a target, and whether the target is stopped.
 
 use std::collections::BTreeMap;
 
@@ -6,32 +6,33 @@ use serde::Serialize;
 use trimtab_events::Proposed;
 use trimtab_runtime::clock::{Clock, ago, timestamp};
 use trimtab_runtime::worker::Failure;
-use trimtab_state::scans::{Gate, LEADER_SILENCE_MS, Scans};
 use uuid::Uuid;
 
-use super::problems::{Kind, Problem};
+use super::problem::{Kind, Problem};
+use crate::scans::stops::Stops;
+use crate::scans::{Gate, LEADER_SILENCE_MS, Scans};
 
 #[derive(Serialize)]
-pub(super) struct TargetStatus {
-    pub(super) name: String,
+pub struct TargetStatus {
+    pub name: String,
     /// `none`, `running`, `stalled`, `finished`, `incomplete`, `stopped`, `confirmed` or `unknown`.
-    pub(super) state: &'static str,
-    pub(super) last_scan: Option<LastScan>,
+    pub state: &'static str,
+    pub last_scan: Option<LastScan>,
 }
 
 #[derive(Serialize)]
-pub(super) struct LastScan {
-    pub(super) id: Uuid,
+pub struct LastScan {
+    pub id: Uuid,
     /// The end of the scan, or its last heartbeat.
-    pub(super) updated: jiff::Timestamp,
+    pub updated: jiff::Timestamp,
     /// Known once the scan has ended.
-    pub(super) proposed: Option<Proposed>,
+    pub proposed: Option<Proposed>,
     /// The number of outcomes by status, as far as an audit worker has counted them.
-    pub(super) outcomes: BTreeMap<String, u64>,
+    pub outcomes: BTreeMap<String, u64>,
 }
 
 /// Reads the scan of a target, and adds its problems. With `follows`, a stopped full scan also blocks later ones.
-pub(super) async fn read(
+pub async fn read_target(
     scans: &Scans,
     name: String,
     follows: bool,
@@ -87,4 +88,16 @@ fn closed_gate(gate: &Gate, target: &str, has_bus: bool) -> Option<Problem> {
     let message =
         format!("scan {id} of target {target} is stopped: {why}. To approve it: trimtab confirm {id} --by NAME{bus}");
     Some(Problem::new(Kind::ScanStopped, Some(target), &message))
+}
+
+/// The stops of the `selected` targets, or of all if it is empty.
+pub async fn stopped_targets(scans: &Scans, selected: &[String]) -> Vec<Problem> {
+    match Stops(scans).all().await {
+        Ok(stops) => stops
+            .iter()
+            .filter(|stop| selected.is_empty() || selected.contains(&stop.target))
+            .map(|stop| Problem::new(Kind::TargetStopped, Some(&stop.target), &stop.to_string()))
+            .collect(),
+        Err(error) => vec![Problem::unknown("the list of stopped targets", error)],
+    }
 }

@@ -1,66 +1,15 @@
 //! Finds what keeps events from passing through the pipeline.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
-use serde::Serialize;
 use trimtab_bus::Role;
 use trimtab_events::internal::count;
 
 use super::pipeline::{Keys, Pipeline, Worker};
-use crate::cli::table::printable;
-
-/// The code of a problem in JSON.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Kind {
-    /// The store may have lost protections, or has some of an unknown target.
-    Protections,
-    /// An action had an unplanned effect.
-    TargetStopped,
-    DifferentRules,
-    UntrustedKey,
-    MissingQueue,
-    MissingRole,
-    /// A role has no process and no queued event, as when it is scaled to zero.
-    IdleRole,
-    OldWorker,
-    NotReady,
-    Paused,
-    ScanStopped,
-    ScanStalled,
-    #[cfg(feature = "nats")]
-    DeadLetters,
-    /// Something could not be read.
-    Unknown,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Problem {
-    pub(crate) kind: Kind,
-    /// The role that is missing, paused or not ready.
-    pub(crate) role: Option<&'static str>,
-    /// `None` if the problem is not specific to one target.
-    target: Option<String>,
-    pub(crate) message: String,
-}
-
-impl Problem {
-    pub(super) fn new(kind: Kind, target: Option<&str>, message: &str) -> Problem {
-        Problem { kind, role: None, target: target.map(str::to_owned), message: printable(message) }
-    }
-
-    pub(super) fn unknown(what: &str, cause: impl Display) -> Problem {
-        Problem::new(Kind::Unknown, None, &format!("{what} is unknown: {cause}"))
-    }
-
-    fn of_role(self, role: Role) -> Problem {
-        Problem { role: Some(role.name()), ..self }
-    }
-}
+use super::problem::{Kind, Problem};
 
 /// The problems that affect `targets`, in the order of [`Kind`].
-pub(super) fn of_pipeline(pipeline: &Pipeline, targets: &BTreeSet<String>) -> Vec<Problem> {
+pub fn diagnose(pipeline: &Pipeline, targets: &BTreeSet<String>) -> Vec<Problem> {
     // A set, because a shared queue or worker has the same problem for every target.
     let mut found: BTreeSet<Problem> = pipeline.failures.iter().cloned().collect();
     if pipeline.queues().any(|queue| queue.retired) {
