@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::compaction::is_compaction_record;
 
-/// What the audit log has about the last action of a decision.
+/// What the audit log has about one action of a decision.
 pub struct PastAction {
     /// The decision and its evidence.
     pub undo: Undo,
@@ -36,13 +36,37 @@ pub enum NoAction {
     Unfinished(Uuid),
 }
 
+/// An intent and the records that follow it. Every scan or plan that repeats a decision can add one.
+struct Attempt {
+    at_ms: i64,
+    undo: Undo,
+    outcome: Option<Outcome>,
+    cluster: Option<String>,
+    fingerprint: Vec<String>,
+}
+
+impl Attempt {
+    /// A repeated decision that does not start has an outcome, but no intent of its own.
+    fn add_outcome(&mut self, outcome: Outcome) {
+        let has_started = outcome.before.is_some() && outcome.status != Status::Skipped;
+        if self.outcome.is_none() || has_started {
+            self.outcome = Some(outcome);
+        }
+    }
+
+    fn may_have_effect(&self) -> bool {
+        self.outcome.as_ref().is_none_or(|outcome| matches!(outcome.status, Status::Done | Status::Pending))
+    }
+}
+
 impl PastAction {
-    /// Searches the files of an audit log.
+    /// Searches the files of an audit log for the last attempt that may have had an effect, or else the last one.
     pub fn find(files: &[PathBuf], decision: Uuid) -> Result<Result<PastAction, NoAction>, JournalError> {
         let id = decision.to_string();
-        let (mut undo, mut outcome): (Option<Undo>, Option<Outcome>) = (None, None);
-        let (mut cluster, mut fingerprint, mut is_compaction) = (None, Vec::new(), false);
+        let (mut attempts, mut not_started, mut is_compaction) = (Vec::new(), None, false);
         for file in files {
+            // An executor writes all records of an attempt to its own file.
+            let mut own: Vec<Attempt> = Vec::new();
             journal::read(file, |record| {
                 if record.id != id {
                     return;
@@ -51,26 +75,37 @@ impl PastAction {
                 match AuditEvent::of(&record) {
                     AuditEvent::Intent(intent) => {
                         let (before, evidence) = (intent.before().parse(), vec![intent.evidence().0.clone()]);
-                        undo =
-                            intent.decision().parse().map(|decision| Undo { decision, before, after: None, evidence });
-                        outcome = None;
-                        cluster = intent.cluster().map(str::to_owned);
-                        fingerprint = intent.fingerprint().unwrap_or_default();
+                        own.extend(intent.decision().parse().map(|decision| Attempt {
+                            at_ms: record.at_ms,
+                            undo: Undo { decision, before, after: None, evidence },
+                            outcome: None,
+                            cluster: intent.cluster().map(str::to_owned),
+                            fingerprint: intent.fingerprint().unwrap_or_default(),
+                        }));
                     }
-                    AuditEvent::Evidence(saved) => {
-                        undo.iter_mut().for_each(|undo| undo.evidence.push(saved.evidence().0.clone()))
+                    AuditEvent::Evidence(saved) => own
+                        .last_mut()
+                        .into_iter()
+                        .for_each(|attempt| attempt.undo.evidence.push(saved.evidence().0.clone())),
+                    AuditEvent::Outcome(logged) => {
+                        let Some(outcome) = logged.parse::<Outcome>() else { return };
+                        match own.iter_mut().rfind(|attempt| attempt.undo.decision.scan.id == outcome.scan.id) {
+                            Some(attempt) => attempt.add_outcome(outcome),
+                            None => not_started = outcome.before.is_none().then_some(outcome.status),
+                        }
                     }
-                    AuditEvent::Outcome(logged) => outcome = logged.parse(),
                     _ => {}
                 }
             })?;
+            attempts.extend(own);
         }
-        Ok(match (undo, outcome) {
+        Ok(match attempts.into_iter().max_by_key(|attempt| (attempt.may_have_effect(), attempt.at_ms)) {
             _ if is_compaction => Err(NoAction::Compaction(decision)),
-            (None, Some(Outcome { status, before: None, .. })) => Err(NoAction::NotStarted(decision, status)),
-            (None, _) => Err(NoAction::NotFound(decision)),
-            (Some(_), None) => Err(NoAction::Unfinished(decision)),
-            (Some(undo), Some(outcome)) => {
+            None => {
+                Err(not_started.map_or(NoAction::NotFound(decision), |status| NoAction::NotStarted(decision, status)))
+            }
+            Some(Attempt { outcome: None, .. }) => Err(NoAction::Unfinished(decision)),
+            Some(Attempt { undo, outcome: Some(outcome), cluster, fingerprint, .. }) => {
                 Ok(PastAction { undo: Undo { after: outcome.after.clone(), ..undo }, outcome, cluster, fingerprint })
             }
         })

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use trimtab_audit::internal::list_actions;
 use trimtab_events::Proposed;
+use trimtab_executor::internal::PastAction;
 use trimtab_runtime::journal;
 
 use crate::api::{AuditLog, Client, ErrorKind, Plan, Scope, Settings, Status};
@@ -139,6 +140,19 @@ async fn unmeasured_bytes_are_unknown() {
     let listed = list_actions(&fixture.audit_files(), "").unwrap();
     let listed = listed.iter().map(|one| (one.subject.as_str(), one.bytes.map(i64::unsigned_abs)));
     assert_eq!(BTreeMap::from_iter(listed), expected);
+}
+
+#[tokio::test]
+async fn skipped_repetition_does_not_hide_an_action_from_undo() {
+    let fixture = Fixture::new();
+    let (client, _) = fixture.client("");
+    let scope = Scope::topic("mail");
+    let (first, second) = (client.plan(&scope).await.unwrap(), client.plan(&scope).await.unwrap());
+    let done = client.apply(&first, "storage").await.unwrap().remove(0);
+    let skipped = client.apply(&second, "storage").await.unwrap().remove(0);
+    assert_eq!((done.status(), skipped.status(), skipped.id()), (Status::Done, Status::Skipped, done.id()));
+    let found = PastAction::find(&fixture.audit_files(), done.id().parse().unwrap()).unwrap().unwrap();
+    assert_eq!((found.outcome.status, found.outcome.freed_bytes), (trimtab_events::Status::Done, 300));
 }
 
 #[tokio::test]
