@@ -11,6 +11,9 @@ async fn clean_up(config_file: &Path, keep: &str) -> Result<Vec<Outcome>> {
     }
 
     let plan = client.plan(&Scope::all()).await?;
+    for warning in plan.warnings() {
+        eprintln!("{warning}");
+    }
     for item in plan.items().filter(|item| item.is_action()) {
         println!("{} {}: {:?} bytes", item.verdict(), item.subject(), item.bytes());
     }

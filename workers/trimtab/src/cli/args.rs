@@ -145,7 +145,7 @@ pub fn command() -> clap::Command {
 pub enum Command {
     /// Run the pipeline on bundled data, and on a temporary nats-server if one is installed
     Demo,
-    /// Show what can be reclaimed and why, without deleting anything
+    /// Show what can be reclaimed and why, without executing an action
     Plan(PlanArgs),
     /// Execute a saved plan, revalidating each action first
     Apply(ApplyArgs),

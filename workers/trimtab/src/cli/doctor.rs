@@ -196,7 +196,7 @@ fn check_label(what: &str) -> String {
 fn check_host(configs: &[ProcessConfig]) -> Vec<Finding> {
     let config = &configs[0];
     let mut found = vec![match config.mode {
-        RunMode::DryRun => Finding::good("mode", "dry-run: nothing is changed"),
+        RunMode::DryRun => Finding::good("mode", "dry-run: no action is executed"),
         RunMode::Apply => Finding::good("mode", "apply: actions are executed, within the safety limits"),
     }];
     match config.state_dir() {
