@@ -11,7 +11,6 @@ mod fixture;
 mod fuzz;
 mod layering;
 mod policy;
-mod released_api;
 mod run_mirror;
 mod run_report;
 mod schemas;

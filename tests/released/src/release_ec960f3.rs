@@ -1,9 +1,7 @@
-//! Names every public item and method of release 0.1.0. This module stops compiling if one of them is removed.
+//! Names every public item and method of release ec960f3. This module stops compiling if one of them is removed.
 //!
 //! The lists come from that release's rustdoc output. Do not edit them to make the build pass: add the old name to the
 //! `compat` module of the crate instead.
-
-#![allow(unused_imports, deprecated, reason = "naming the released items is the test")]
 
 /// Refers to the methods and constants of a type. Generic methods cannot be named without their arguments.
 macro_rules! members {
