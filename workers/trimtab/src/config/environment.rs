@@ -20,8 +20,8 @@ fn variables() -> BTreeMap<String, OsString> {
 }
 
 fn is_reserved(name: &str) -> bool {
-    // Test builds inherit the seed of the test run.
-    name == "CONFIG" || name.starts_with("TEST_") || (cfg!(feature = "test-timers") && name == "SEED")
+    // Test builds inherit the seed of the test run, and the number of simulation seeds.
+    name == "CONFIG" || name.starts_with("TEST_") || (cfg!(feature = "test-timers") && matches!(name, "SEED" | "SEEDS"))
 }
 
 /// Kubernetes sets these in every pod for each service called `trimtab` or `trimtab-…`.
