@@ -216,10 +216,28 @@ fn releases_no_more(after: &Decision, before: &Decision) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
-    check_agreement(0..100).await;
+    // The last seed has two moves with different ends, of which only the second holds the ledgers.
+    check_agreement((0..100).chain([198_972_980])).await;
 }
 
-async fn check_agreement(seeds: std::ops::Range<u64>) {
+/// A plan lists the ledgers that several moves free under the first. An executor decides each move again, only up to its
+/// planned end. If the first subscriber is beyond that end, the same ledgers appear under the later move too.
+fn count_joint_ledgers_once(ran: &mut Actions, planned: &Actions) {
+    for (subject, action) in ran {
+        let Some(own) =
+            action.consume.as_ref().filter(|_| planned.get(subject).is_some_and(|one| one.ledgers.is_empty()))
+        else {
+            continue;
+        };
+        let is_beyond =
+            |other: &Decision| other.consume.as_ref().is_some_and(|at| at.log == own.log && at.from >= own.to);
+        if planned.values().any(|other| is_beyond(other) && other.ledgers == action.ledgers) {
+            action.ledgers.clear();
+        }
+    }
+}
+
+async fn check_agreement(seeds: impl Iterator<Item = u64> + Clone) {
     const NAMES: [&str; 9] =
         ["t", "t/n/p", "persistent://t/n/p-partition-1", "t/n/x", "t/*", "region/t", "acme", "**", "ledger/12"];
     let (mut removed, mut verdicts) = (0, std::collections::BTreeSet::new());
@@ -262,7 +280,9 @@ async fn check_agreement(seeds: std::ops::Range<u64>) {
             (actions.into_values().map(of).collect::<Vec<_>>(), proposed)
         };
         verdicts.extend(planned.0.values().map(|decision| decision.verdict));
-        assert_eq!(essentials(run(&target, &compile(&rules), &store).await), essentials(planned), "{rules:?}");
+        let mut ran = run(&target, &compile(&rules), &store).await;
+        count_joint_ledgers_once(&mut ran.0, &planned.0);
+        assert_eq!(essentials(ran), essentials(planned), "{rules:?}");
     }
     assert!(
         removed > seeds.count() / 3 && verdicts.len() >= 5,
