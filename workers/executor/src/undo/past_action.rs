@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use serde::Deserialize;
+use serde_json::Value;
 use trimtab_events::{Outcome, Status};
-use trimtab_runtime::internal::audit::AuditEvent;
+use trimtab_runtime::internal::audit::{AuditEvent, IntentView, OutcomeView};
 use trimtab_runtime::journal::{self, JournalError};
 use trimtab_target_api::Undo;
 use uuid::Uuid;
@@ -34,28 +36,63 @@ pub enum NoAction {
     NotFound(Uuid),
     #[error("the audit log has no outcome for decision {0}; restart its executor, which verifies unfinished actions")]
     Unfinished(Uuid),
+    #[error(
+        "this release cannot read the last action of decision {0} in the audit log; see `trimtab audit show {0}`, and \
+         undo it with the release that ran it"
+    )]
+    Unreadable(Uuid),
 }
 
 /// An intent and the records that follow it. Every scan or plan that repeats a decision can add one.
 struct Attempt {
     at_ms: i64,
-    undo: Undo,
-    outcome: Option<Outcome>,
+    /// The id of the scan, if it is readable.
+    scan: Option<String>,
+    /// `None` if the decision is unreadable.
+    undo: Option<Undo>,
+    outcome: Option<Value>,
     cluster: Option<String>,
     fingerprint: Vec<String>,
 }
 
 impl Attempt {
-    /// A repeated decision that does not start has an outcome, but no intent of its own.
-    fn add_outcome(&mut self, outcome: Outcome) {
-        let has_started = outcome.before.is_some() && outcome.status != Status::Skipped;
-        if self.outcome.is_none() || has_started {
-            self.outcome = Some(outcome);
+    fn new(at_ms: i64, intent: IntentView<'_>) -> Attempt {
+        let (before, evidence) = (intent.before().parse(), vec![intent.evidence().0.clone()]);
+        Attempt {
+            at_ms,
+            scan: intent.decision().scan().id().map(str::to_owned),
+            undo: intent.decision().parse().map(|decision| Undo { decision, before, after: None, evidence }),
+            outcome: None,
+            cluster: intent.cluster().map(str::to_owned),
+            fingerprint: intent.fingerprint().unwrap_or_default(),
+        }
+    }
+
+    fn add(&mut self, event: AuditEvent<'_>) {
+        match (event, &mut self.undo) {
+            (AuditEvent::Evidence(saved), Some(undo)) => undo.evidence.push(saved.evidence().0.clone()),
+            (AuditEvent::Outcome(outcome), _) => {
+                // A repeated decision that does not start has an outcome, but no intent of its own.
+                let has_started = !outcome.before().0.is_null() && outcome.status() != Status::Skipped.name();
+                if self.outcome.is_none() || has_started {
+                    self.outcome = Some(outcome.0.clone());
+                }
+            }
+            _ => {}
         }
     }
 
     fn may_have_effect(&self) -> bool {
-        self.outcome.as_ref().is_none_or(|outcome| matches!(outcome.status, Status::Done | Status::Pending))
+        let status = self.outcome.as_ref().and_then(|outcome| Status::deserialize(&outcome["status"]).ok());
+        status.is_none_or(|status| matches!(status, Status::Done | Status::Pending))
+    }
+
+    fn into_action(self, decision: Uuid) -> Result<PastAction, NoAction> {
+        let Attempt { undo, outcome, cluster, fingerprint, .. } = self;
+        let undo = undo.ok_or(NoAction::Unreadable(decision))?;
+        let outcome = outcome.ok_or(NoAction::Unfinished(decision))?;
+        let outcome: Outcome = OutcomeView(&outcome).parse().ok_or(NoAction::Unreadable(decision))?;
+        Ok(PastAction { undo: Undo { after: outcome.after.clone(), ..undo }, outcome, cluster, fingerprint })
     }
 }
 
@@ -72,27 +109,13 @@ impl PastAction {
                     return;
                 }
                 is_compaction |= is_compaction_record(&record);
-                match AuditEvent::of(&record) {
-                    AuditEvent::Intent(intent) => {
-                        let (before, evidence) = (intent.before().parse(), vec![intent.evidence().0.clone()]);
-                        own.extend(intent.decision().parse().map(|decision| Attempt {
-                            at_ms: record.at_ms,
-                            undo: Undo { decision, before, after: None, evidence },
-                            outcome: None,
-                            cluster: intent.cluster().map(str::to_owned),
-                            fingerprint: intent.fingerprint().unwrap_or_default(),
-                        }));
-                    }
-                    AuditEvent::Evidence(saved) => own
-                        .last_mut()
-                        .into_iter()
-                        .for_each(|attempt| attempt.undo.evidence.push(saved.evidence().0.clone())),
-                    AuditEvent::Outcome(logged) => {
-                        let Some(outcome) = logged.parse::<Outcome>() else { return };
-                        match own.iter_mut().rfind(|attempt| attempt.undo.decision.scan.id == outcome.scan.id) {
-                            Some(attempt) => attempt.add_outcome(outcome),
-                            None => not_started = outcome.before.is_none().then_some(outcome.status),
-                        }
+                let event = AuditEvent::of(&record);
+                match (event, own.iter_mut().rfind(|attempt| attempt.scan.as_deref() == event.scan())) {
+                    (AuditEvent::Intent(intent), _) => own.push(Attempt::new(record.at_ms, intent)),
+                    (_, Some(attempt)) => attempt.add(event),
+                    (AuditEvent::Outcome(logged), None) => {
+                        not_started =
+                            logged.parse::<Outcome>().filter(|one| one.before.is_none()).map(|one| one.status);
                     }
                     _ => {}
                 }
@@ -101,13 +124,13 @@ impl PastAction {
         }
         Ok(match attempts.into_iter().max_by_key(|attempt| (attempt.may_have_effect(), attempt.at_ms)) {
             _ if is_compaction => Err(NoAction::Compaction(decision)),
+            Some(attempt) => attempt.into_action(decision),
             None => {
                 Err(not_started.map_or(NoAction::NotFound(decision), |status| NoAction::NotStarted(decision, status)))
-            }
-            Some(Attempt { outcome: None, .. }) => Err(NoAction::Unfinished(decision)),
-            Some(Attempt { undo, outcome: Some(outcome), cluster, fingerprint, .. }) => {
-                Ok(PastAction { undo: Undo { after: outcome.after.clone(), ..undo }, outcome, cluster, fingerprint })
             }
         })
     }
 }
+
+#[cfg(test)]
+mod tests;
