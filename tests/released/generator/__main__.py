@@ -6,6 +6,17 @@ from pathlib import Path
 from checks import Checks
 from surface import Crate, Surface
 
+# Each release has its own types, because two releases implement the same traits.
+IMPLEMENTERS = """
+/// Implements each released trait with only its required methods.
+#[derive(Debug)]
+struct Minimal;
+
+/// Implements each released trait with all its methods.
+#[derive(Debug)]
+struct Full;
+"""
+
 
 def source(surface: Surface, crate: Crate) -> str:
     checks = Checks(surface, crate)
@@ -28,7 +39,8 @@ def main() -> None:
     output.mkdir(exist_ok=True)
     for crate in crates:
         (output / f"{crate.name}.rs").write_text(source(surface, crate))
-    (output / "mod.rs").write_text("".join(f"#[rustfmt::skip]\nmod {crate.name};\n" for crate in crates))
+    modules = "".join(f"#[rustfmt::skip]\nmod {crate.name};\n" for crate in crates)
+    (output / "mod.rs").write_text(modules + IMPLEMENTERS)
 
 
 main()

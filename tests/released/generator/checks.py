@@ -167,7 +167,7 @@ class Checks(Syntax):
         name, members = self.name(item.id), item.children(item.inner["items"])
         self.self_type = "Self"
         for owner, chosen in (("Minimal", [one for one in members if not one.inner["has_body"]]), ("Full", members)):
-            yield f"impl {name} for crate::{owner} {{"
+            yield f"impl {name} for super::{owner} {{"
             yield from (f"    {self.method(one)}" for one in chosen)
             yield "}"
         if item.inner["is_dyn_compatible"]:

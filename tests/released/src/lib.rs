@@ -5,25 +5,17 @@
 #![allow(dead_code, deprecated, unused_imports, unused_variables, reason = "compiling this code is the test")]
 #![allow(non_snake_case, reason = "a check is named after its item")]
 #![allow(clippy::disallowed_types, reason = "the released types are under test")]
-
-#[allow(
+#![allow(
     clippy::implied_bounds_in_impls,
     clippy::match_single_binding,
     clippy::needless_lifetimes,
     clippy::type_complexity,
     reason = "each check spells out the released form"
 )]
+
 mod release_224e812;
 mod release_ec960f3;
 mod unnameable;
-
-/// Implements each released trait with only its required methods.
-#[derive(Debug)]
-struct Minimal;
-
-/// Implements each released trait with all its methods.
-#[derive(Debug)]
-struct Full;
 
 /// Programs may spawn a released future.
 fn send<F: Send>(future: F) -> F {

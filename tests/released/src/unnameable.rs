@@ -1,4 +1,4 @@
-//! The functions of 224e812 whose types have no public path. The generator can only name them.
+//! The released functions whose types have no public path. The generator can only name them.
 
 use trimtab_events::{Accounting, Candidate, Decision, Protection};
 use trimtab_runtime::worker::Failure;

@@ -30,3 +30,11 @@ mod trimtab_state;
 mod trimtab_target_api;
 #[rustfmt::skip]
 mod trimtab_targets;
+
+/// Implements each released trait with only its required methods.
+#[derive(Debug)]
+struct Minimal;
+
+/// Implements each released trait with all its methods.
+#[derive(Debug)]
+struct Full;

@@ -62,7 +62,7 @@ use trimtab_events::secret::SecretUrl;
 const _: () = { use trimtab_bus::{Bus, BusError, BusOptions, BusSizes, Connection, Credentials, DeadLetter, DeadLetterStats, Definition, Delivery, Document, Expect, Glance, InProcess, JetStream, KvStore, Lease, MAX_VALUE_BYTES, Malformed, MemoryStore, NatsOptions, NatsSettings, Place, Published, QueueStatus, Requirements, Result, Results, ResultsCursor, Role, Settle, SqliteStore, Store, Tls, conformance, wall_clock_ms}; };
 const _: () = { use trimtab_bus::conformance::{BUS_CHECKS, BusCheck, BusRig, BusUnderTest, STORE_CHECKS, StoreCheck, StoreRig, bus, event, quick, store}; };
 
-impl Bus for crate::Minimal {
+impl Bus for super::Minimal {
     fn publish<'a>(&'a self, _: &'a Event) -> BoxFuture<'a, trimtab_bus::Result<Published>> { unreachable!() }
     fn take(&self, _: Role) -> BoxFuture<'_, trimtab_bus::Result<Delivery>> { unreachable!() }
     fn take_lane<'a>(&'a self, _: Role, _: &'a str) -> BoxFuture<'a, trimtab_bus::Result<Delivery>> { unreachable!() }
@@ -73,7 +73,7 @@ impl Bus for crate::Minimal {
     fn forget<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_bus::Result<bool>> { unreachable!() }
     fn close(&self) -> BoxFuture<'_, ()> { unreachable!() }
 }
-impl Bus for crate::Full {
+impl Bus for super::Full {
     fn publish<'a>(&'a self, _: &'a Event) -> BoxFuture<'a, trimtab_bus::Result<Published>> { unreachable!() }
     fn publish_all<'a>(&'a self, _: &'a [Event]) -> BoxFuture<'a, Vec<trimtab_bus::Result<Published>>> { unreachable!() }
     fn take(&self, _: Role) -> BoxFuture<'_, trimtab_bus::Result<Delivery>> { unreachable!() }
@@ -180,13 +180,13 @@ fn Role_ALL_1() { let _: [Role; 4] = <Role>::ALL; }
 fn Role_LANED_1() { let _: [Role; 2] = <Role>::LANED; }
 fn Role_name_1(a0: Role) -> &'static str { <Role>::name(a0) }
 fn Role_of_1(a0: &Event) -> Option<Role> { <Role>::of(a0) }
-impl Settle for crate::Minimal {
+impl Settle for super::Minimal {
     fn done(self: Box<Self>) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
     fn again(self: Box<Self>, _: Duration) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
     fn dead(self: Box<Self>, _: String) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
     fn working(&self) -> BoxFuture<'_, trimtab_bus::Result<()>> { unreachable!() }
 }
-impl Settle for crate::Full {
+impl Settle for super::Full {
     fn done(self: Box<Self>) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
     fn again(self: Box<Self>, _: Duration) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
     fn dead(self: Box<Self>, _: String) -> BoxFuture<'static, trimtab_bus::Result<()>> { unreachable!() }
@@ -198,7 +198,7 @@ fn SqliteStore_2(it: SqliteStore) -> impl Send + Sync + Unpin + UnwindSafe + Ref
 fn SqliteStore_open_1(a0: impl AsRef<Path>) -> trimtab_bus::Result<SqliteStore> { <SqliteStore>::open(a0) }
 fn SqliteStore_open_with_clock_1(a0: impl AsRef<Path>, a1: fn() -> i64) -> trimtab_bus::Result<SqliteStore> { <SqliteStore>::open_with_clock(a0, a1) }
 fn SqliteStore_open_shared_1(a0: impl AsRef<Path>) -> trimtab_bus::Result<SqliteStore> { <SqliteStore>::open_shared(a0) }
-impl Store for crate::Minimal {
+impl Store for super::Minimal {
     fn get<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, trimtab_bus::Result<Option<Document>>> { unreachable!() }
     fn put<'a>(&'a self, _: &'a str, _: &'a str, _: &'a [u8], _: Expect) -> BoxFuture<'a, trimtab_bus::Result<u64>> { unreachable!() }
     fn delete<'a>(&'a self, _: &'a str, _: &'a str, _: Expect) -> BoxFuture<'a, trimtab_bus::Result<()>> { unreachable!() }
@@ -207,7 +207,7 @@ impl Store for crate::Minimal {
     fn renew<'a>(&'a self, _: &'a mut Lease, _: &'a str) -> BoxFuture<'a, trimtab_bus::Result<()>> { unreachable!() }
     fn release(&self, _: Lease) -> BoxFuture<'_, trimtab_bus::Result<()>> { unreachable!() }
 }
-impl Store for crate::Full {
+impl Store for super::Full {
     fn get<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, trimtab_bus::Result<Option<Document>>> { unreachable!() }
     fn put<'a>(&'a self, _: &'a str, _: &'a str, _: &'a [u8], _: Expect) -> BoxFuture<'a, trimtab_bus::Result<u64>> { unreachable!() }
     fn delete<'a>(&'a self, _: &'a str, _: &'a str, _: Expect) -> BoxFuture<'a, trimtab_bus::Result<()>> { unreachable!() }
@@ -221,10 +221,10 @@ fn Tls_1(it: &Tls) { match it { Tls { ca, cert, key, required } => { is::<Option
 fn Tls_2(it: Tls) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Default { it }
 fn BUS_CHECKS_1() { let _: &[BusCheck] = trimtab_bus::conformance::BUS_CHECKS; }
 fn BusCheck_1(it: BusCheck) -> (&'static str, for<'a> fn(&'a dyn BusRig) -> BoxFuture<'a, ()>) { it }
-impl BusRig for crate::Minimal {
+impl BusRig for super::Minimal {
     fn fresh(&self, _: BusOptions) -> BoxFuture<'_, BusUnderTest> { unreachable!() }
 }
-impl BusRig for crate::Full {
+impl BusRig for super::Full {
     fn fresh(&self, _: BusOptions) -> BoxFuture<'_, BusUnderTest> { unreachable!() }
 }
 fn BusRig_1(it: &dyn BusRig) {}
@@ -232,10 +232,10 @@ fn BusUnderTest_1(it: &BusUnderTest) { match it { BusUnderTest { bus, inject } =
 fn BusUnderTest_2(it: BusUnderTest) -> impl Send + Sync + Unpin { it }
 fn STORE_CHECKS_1() { let _: &[StoreCheck] = trimtab_bus::conformance::STORE_CHECKS; }
 fn StoreCheck_1(it: StoreCheck) -> (&'static str, for<'a> fn(&'a dyn StoreRig) -> BoxFuture<'a, ()>) { it }
-impl StoreRig for crate::Minimal {
+impl StoreRig for super::Minimal {
     fn fresh(&self) -> BoxFuture<'_, Arc<dyn Store>> { unreachable!() }
 }
-impl StoreRig for crate::Full {
+impl StoreRig for super::Full {
     fn fresh(&self) -> BoxFuture<'_, Arc<dyn Store>> { unreachable!() }
 }
 fn StoreRig_1(it: &dyn StoreRig) {}

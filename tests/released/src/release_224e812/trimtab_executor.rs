@@ -75,12 +75,12 @@ fn CompactionParts_1(it: &CompactionParts) { match it { CompactionParts { bookie
 fn CompactionParts_2(it: CompactionParts) -> impl Unpin { it }
 fn Expected_1(it: &Expected) { match it { Expected { logs, freed_bytes, .. } => { is::<Vec<PathBuf>>(logs); is::<u64>(freed_bytes); } } }
 fn Expected_2(it: Expected) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Default + PartialEq + Eq + Serialize + for<'de> Deserialize<'de> { it }
-impl LedgerFiles for crate::Minimal {
+impl LedgerFiles for super::Minimal {
     fn measure<'a>(&'a self, _: &'a BTreeMap<String, String>) -> LocalBoxFuture<'a, trimtab_target_api::Result<DiskReport>> { unreachable!() }
     fn directories(&self) -> trimtab_target_api::Result<Vec<LedgerDirectory>> { unreachable!() }
     fn entry_logs(&self) -> trimtab_target_api::Result<BTreeMap<PathBuf, u64>> { unreachable!() }
 }
-impl LedgerFiles for crate::Full {
+impl LedgerFiles for super::Full {
     fn measure<'a>(&'a self, _: &'a BTreeMap<String, String>) -> LocalBoxFuture<'a, trimtab_target_api::Result<DiskReport>> { unreachable!() }
     fn directories(&self) -> trimtab_target_api::Result<Vec<LedgerDirectory>> { unreachable!() }
     fn entry_logs(&self) -> trimtab_target_api::Result<BTreeMap<PathBuf, u64>> { unreachable!() }

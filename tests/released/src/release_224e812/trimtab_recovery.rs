@@ -161,12 +161,12 @@ fn Settings_add_default_1<'it>(a0: &'it mut Settings, a1: &str) -> trimtab_recov
 fn Settings_knows_topics_1<'it>(a0: &'it Settings) -> bool { <Settings>::knows_topics(a0) }
 fn Settings_topic_1<'it>(a0: &'it Settings, a1: &str) -> trimtab_recovery::Result<TopicSettings> { <Settings>::topic(a0, a1) }
 fn Settings_producer_expiration_ms_1<'it>(a0: &'it Settings) -> trimtab_recovery::Result<i64> { <Settings>::producer_expiration_ms(a0) }
-impl Spool for crate::Minimal {
+impl Spool for super::Minimal {
     fn append(&self, _: &[&[u8]]) -> trimtab_recovery::Result<u64> { unreachable!() }
     fn read(&self, _: u64, _: &mut [u8]) -> trimtab_recovery::Result<()> { unreachable!() }
     fn path(&self) -> &Path { unreachable!() }
 }
-impl Spool for crate::Full {
+impl Spool for super::Full {
     fn append(&self, _: &[&[u8]]) -> trimtab_recovery::Result<u64> { unreachable!() }
     fn read(&self, _: u64, _: &mut [u8]) -> trimtab_recovery::Result<()> { unreachable!() }
     fn path(&self) -> &Path { unreachable!() }
@@ -181,10 +181,10 @@ fn TopicSettings_1(it: &TopicSettings) { match it { TopicSettings { index_interv
 fn TopicSettings_2(it: TopicSettings) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Clone + Copy + Debug + PartialEq + Eq + Hash + Serialize + for<'de> Deserialize<'de> { it }
 fn Verified_1<'a>(it: &Verified<'a>) { match it { Verified { report, spool } => { is::<SegmentReport>(report); is::<&'a dyn Spool>(spool); } } }
 fn Verified_2<'a>(it: Verified<'a>) -> impl Send + Sync + Unpin + Clone + Debug { it }
-impl Verifier for crate::Minimal {
+impl Verifier for super::Minimal {
     fn verify(&self, _: &SegmentJob, _: &dyn Spool, _: &Control) -> trimtab_recovery::Result<SegmentReport> { unreachable!() }
 }
-impl Verifier for crate::Full {
+impl Verifier for super::Full {
     fn verify(&self, _: &SegmentJob, _: &dyn Spool, _: &Control) -> trimtab_recovery::Result<SegmentReport> { unreachable!() }
     fn slots(&self) -> usize { unreachable!() }
     fn partition_done(&self, _: &Path, _: &PartitionReport) { unreachable!() }

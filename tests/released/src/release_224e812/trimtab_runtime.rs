@@ -130,12 +130,12 @@ fn ArchivedPrefix_newest_ms_1<'it>(a0: &'it ArchivedPrefix) -> i64 { <ArchivedPr
 fn Chain_1(it: &Chain) { match it { Chain { records, head, torn } => { is::<u64>(records); is::<String>(head); is::<bool>(torn); } } }
 fn Chain_2(it: Chain) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + PartialEq + Eq + Serialize { it }
 fn DEFAULT_SEGMENT_SIZE_1() { let _: u64 = trimtab_runtime::journal::DEFAULT_SEGMENT_SIZE; }
-impl Disk for crate::Minimal {
+impl Disk for super::Minimal {
     fn append(&mut self, _: &[u8]) -> std::io::Result<()> { unreachable!() }
     fn sync(&mut self) -> std::io::Result<()> { unreachable!() }
     fn cut(&mut self, _: u64) -> std::io::Result<()> { unreachable!() }
 }
-impl Disk for crate::Full {
+impl Disk for super::Full {
     fn append(&mut self, _: &[u8]) -> std::io::Result<()> { unreachable!() }
     fn sync(&mut self) -> std::io::Result<()> { unreachable!() }
     fn cut(&mut self, _: u64) -> std::io::Result<()> { unreachable!() }
@@ -375,11 +375,11 @@ fn Publisher_new_1(a0: Arc<dyn Bus>) -> Publisher { <Publisher>::new(a0) }
 fn Publisher_delivering_to_1(a0: Publisher, a1: Arc<dyn Worker>) -> Publisher { <Publisher>::delivering_to(a0, a1) }
 async fn Publisher_emit_1<'it>(a0: &'it Publisher, a1: &Event) -> Result<Published, Failure> { send(<Publisher>::emit(a0, a1)).await }
 async fn Publisher_emit_all_1<'it>(a0: &'it Publisher, a1: &[Event]) -> Result<Vec<Published>, Failure> { send(<Publisher>::emit_all(a0, a1)).await }
-impl Worker for crate::Minimal {
+impl Worker for super::Minimal {
     fn role(&self) -> Role { unreachable!() }
     fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> { unreachable!() }
 }
-impl Worker for crate::Full {
+impl Worker for super::Full {
     fn role(&self) -> Role { unreachable!() }
     fn lane(&self) -> Option<&str> { unreachable!() }
     fn ready<'a>(&'a self, _: &'a Publisher) -> BoxFuture<'a, bool> { unreachable!() }

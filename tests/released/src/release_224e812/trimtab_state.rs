@@ -186,13 +186,13 @@ async fn ProtectionService_apply_1<'it>(a0: &'it ProtectionService, a1: &Protect
 fn Wishes_1(it: Wishes) -> ProtectionService { it }
 async fn apply_to_all_1(a0: &[ProtectionService], a1: &Protection, a2: bool) -> Result<(), Failure> { send(trimtab_state::protections::apply_to_all(a0, a1, a2)).await }
 fn BUCKET_2() { let _: &str = trimtab_state::quota::BUCKET; }
-impl Limited for crate::Minimal {
+impl Limited for super::Minimal {
     fn rate(&self) -> f64 { unreachable!() }
     fn made(&self) -> u64 { unreachable!() }
     fn awaited(&self) -> bool { unreachable!() }
     fn lend(&self, _: f64, _: usize, _: Instant) -> Result<(), PaceError> { unreachable!() }
 }
-impl Limited for crate::Full {
+impl Limited for super::Full {
     fn rate(&self) -> f64 { unreachable!() }
     fn at_once(&self) -> Option<usize> { unreachable!() }
     fn made(&self) -> u64 { unreachable!() }

@@ -78,10 +78,10 @@ const _: () = { use trimtab_target_api::pulsar::names::{SYSTEM, SegmentName, Top
 const _: () = { use trimtab_target_api::pulsar::scope::{ScopeFilter, check_scope}; };
 
 fn ALL_LEDGERS_1() { let _: &str = trimtab_target_api::ALL_LEDGERS; }
-impl Act for crate::Minimal {
+impl Act for super::Minimal {
     fn act<'a>(&'a self, _: &'a Decision, _: &'a Candidate, _: &'a dyn Record, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<Effect>> { unreachable!() }
 }
-impl Act for crate::Full {
+impl Act for super::Full {
     fn confirm<'a>(&'a self, _: &'a Decision, _: &'a mut Candidate, _: LoadGuard<'a>, _: &'a dyn Record, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<Confirmation>> { unreachable!() }
     fn act<'a>(&'a self, _: &'a Decision, _: &'a Candidate, _: &'a dyn Record, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<Effect>> { unreachable!() }
     fn tidy<'a>(&'a self, _: &'a Decision, _: &'a Candidate, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<Effect>> { unreachable!() }
@@ -115,10 +115,10 @@ fn CallsTo_2(it: CallsTo) -> impl Send + Sync + Unpin + UnwindSafe + Debug { it 
 async fn CallsTo_slot_1<'it>(a0: &'it CallsTo) -> Option<Slot<'it>> { send(<CallsTo>::slot(a0)).await }
 fn Change_1(it: &Change) { match it { Change::Topic { shard, subject } => { is::<Shard>(shard); is::<String>(subject); } Change::Group { shard, subject } => { is::<Shard>(shard); is::<String>(subject); } Change::Shard(f0) => { is::<Shard>(f0); } Change::Missed(f0) => { is::<String>(f0); } } }
 fn Change_2(it: Change) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + PartialEq + Eq { it }
-impl Changes for crate::Minimal {
+impl Changes for super::Minimal {
     fn next(&mut self) -> BoxFuture<'_, Change> { unreachable!() }
 }
-impl Changes for crate::Full {
+impl Changes for super::Full {
     fn next(&mut self) -> BoxFuture<'_, Change> { unreachable!() }
 }
 fn Changes_1(it: &dyn Changes) {}
@@ -136,14 +136,14 @@ fn Finding_bad_1(a0: impl Into<String>, a1: impl Into<String>, a2: impl Into<Str
 fn Finding_failed_1(a0: impl Into<String>, a1: &TargetError, a2: &str) -> Finding { <Finding>::failed(a0, a1, a2) }
 fn Grade_1(it: &Grade) { match it { Grade::Good => {} Grade::Doubtful => {} Grade::Bad => {} } }
 fn Grade_2(it: Grade) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Copy + PartialEq + Eq + PartialOrd + Ord + Serialize { it }
-impl Inventory for crate::Minimal {
+impl Inventory for super::Minimal {
     fn identity(&self) -> BoxFuture<'_, trimtab_target_api::Result<String>> { unreachable!() }
     fn shards<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, trimtab_target_api::Result<Vec<Shard>>> { unreachable!() }
     fn scan<'a>(&'a self, _: &'a str, _: &'a Scope, _: ReadsOf<'a>) -> BoxStream<'a, trimtab_target_api::Result<Item>> { unreachable!() }
     fn observe<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Candidate>>> { unreachable!() }
     fn operations(&self) -> u64 { unreachable!() }
 }
-impl Inventory for crate::Full {
+impl Inventory for super::Full {
     fn identity(&self) -> BoxFuture<'_, trimtab_target_api::Result<String>> { unreachable!() }
     fn fingerprint(&self) -> BoxFuture<'_, trimtab_target_api::Result<Vec<String>>> { unreachable!() }
     fn has_fingerprint<'a>(&'a self, _: &'a [String]) -> BoxFuture<'a, trimtab_target_api::Result<bool>> { unreachable!() }
@@ -188,10 +188,10 @@ fn Reads_1(it: &Reads) { match it { Reads { last, cursors, partition, subscriber
 fn Reads_2(it: Reads) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Copy + Default + PartialEq + Eq { it }
 fn Reads_ALL_1() { let _: Reads = <Reads>::ALL; }
 fn ReadsOf_1<'a>(it: ReadsOf<'a>) -> &'a (dyn Fn(&LedgerCandidate) -> Reads + Send + Sync) { it }
-impl Record for crate::Minimal {
+impl Record for super::Minimal {
     fn record(&self, _: Value) -> BoxFuture<'_, trimtab_target_api::Result<()>> { unreachable!() }
 }
-impl Record for crate::Full {
+impl Record for super::Full {
     fn record(&self, _: Value) -> BoxFuture<'_, trimtab_target_api::Result<()>> { unreachable!() }
 }
 fn Record_1(it: &dyn Record) {}
@@ -217,7 +217,7 @@ fn Undo_impossible_1<'it>(a0: &'it Undo) -> TargetError { <Undo>::impossible(a0)
 fn ZK_RIGHTS_1() { let _: &str = trimtab_target_api::ZK_RIGHTS; }
 fn Bookie_1(it: &Bookie) { match it { Bookie { id, registration, http_address, rpc_host, ledger_directories } => { is::<String>(id); is::<Registration>(registration); is::<Option<String>>(http_address); is::<Option<String>>(rpc_host); is::<Option<Vec<String>>>(ledger_directories); } } }
 fn Bookie_2(it: Bookie) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Default + PartialEq + Eq { it }
-impl BookieHttp for crate::Minimal {
+impl BookieHttp for super::Minimal {
     fn is_running(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }
     fn status(&self) -> BoxFuture<'_, trimtab_target_api::Result<BookieStatus>> { unreachable!() }
     fn is_compacting(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }
@@ -228,7 +228,7 @@ impl BookieHttp for crate::Minimal {
     fn start_pass<'a>(&'a self, _: Pass, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
     fn resume_compaction<'a>(&'a self, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
 }
-impl BookieHttp for crate::Full {
+impl BookieHttp for super::Full {
     fn is_running(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }
     fn status(&self) -> BoxFuture<'_, trimtab_target_api::Result<BookieStatus>> { unreachable!() }
     fn is_compacting(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }
@@ -240,13 +240,13 @@ impl BookieHttp for crate::Full {
     fn resume_compaction<'a>(&'a self, _: &'a Permit) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
 }
 fn BookieHttp_1(it: &dyn BookieHttp) {}
-impl Bookies for crate::Minimal {
+impl Bookies for super::Minimal {
     fn instance_id(&self) -> BoxFuture<'_, trimtab_target_api::Result<Option<String>>> { unreachable!() }
     fn list(&self) -> BoxFuture<'_, trimtab_target_api::Result<Vec<Bookie>>> { unreachable!() }
     fn has_under_replicated_ledgers(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }
     fn http(&self, _: &Bookie) -> trimtab_target_api::Result<Arc<dyn BookieHttp>> { unreachable!() }
 }
-impl Bookies for crate::Full {
+impl Bookies for super::Full {
     fn instance_id(&self) -> BoxFuture<'_, trimtab_target_api::Result<Option<String>>> { unreachable!() }
     fn list(&self) -> BoxFuture<'_, trimtab_target_api::Result<Vec<Bookie>>> { unreachable!() }
     fn has_under_replicated_ledgers(&self) -> BoxFuture<'_, trimtab_target_api::Result<bool>> { unreachable!() }

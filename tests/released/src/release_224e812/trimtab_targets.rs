@@ -331,7 +331,7 @@ fn Surveyed_candidates_1(a0: Surveyed, a1: &mut dyn FnMut(OrphanCandidate) -> bo
 fn Topology_1(it: &Topology) { match it { Topology { .. } => { } } }
 fn Topology_2(it: Topology) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Copy + Default + PartialEq + Eq + Serialize + for<'de> Deserialize<'de> { it }
 fn Topology_EXCLUSIVE_1() { let _: Topology = <Topology>::EXCLUSIVE; }
-impl Tree for crate::Minimal {
+impl Tree for super::Minimal {
     fn get<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Valued>>> { unreachable!() }
     fn children<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Listing>>> { unreachable!() }
     fn stat<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Stat>>> { unreachable!() }
@@ -340,7 +340,7 @@ impl Tree for crate::Minimal {
     fn window(&self) -> usize { unreachable!() }
     fn operations(&self) -> u64 { unreachable!() }
 }
-impl Tree for crate::Full {
+impl Tree for super::Full {
     fn get<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Valued>>> { unreachable!() }
     fn children<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Listing>>> { unreachable!() }
     fn stat<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Stat>>> { unreachable!() }
@@ -637,12 +637,12 @@ fn Admin_calls_1<'it>(a0: &'it Admin) -> &'it Arc<Calls> { <Admin>::calls(a0) }
 async fn Admin_allow_1<'it>(a0: &'it Admin, a1: &[String]) { send(<Admin>::allow(a0, a1)).await }
 fn AdminOptions_1(it: &AdminOptions) { match it { AdminOptions { urls, allowed_hosts, token, ca_pem, identity_pem, timeout, concurrency, rate, slow } => { is::<Vec<String>>(urls); is::<Vec<String>>(allowed_hosts); is::<Option<String>>(token); is::<Option<Vec<u8>>>(ca_pem); is::<Option<Vec<u8>>>(identity_pem); is::<Duration>(timeout); is::<usize>(concurrency); is::<f64>(rate); is::<Duration>(slow); } } }
 fn AdminOptions_2(it: AdminOptions) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Clone + Default + Debug { it }
-impl AskBrokers for crate::Minimal {
+impl AskBrokers for super::Minimal {
     fn topic_policies<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, trimtab_target_api::Result<TopicPolicies>> { unreachable!() }
     fn standing<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, trimtab_target_api::Result<HashMap<String, BrokerCursor>>> { unreachable!() }
     fn record<'a>(&'a self, _: &'a [LedgerCandidate]) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
 }
-impl AskBrokers for crate::Full {
+impl AskBrokers for super::Full {
     fn topic_policies<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, trimtab_target_api::Result<TopicPolicies>> { unreachable!() }
     fn standing<'a>(&'a self, _: &'a TopicName) -> BoxFuture<'a, trimtab_target_api::Result<HashMap<String, BrokerCursor>>> { unreachable!() }
     fn record<'a>(&'a self, _: &'a [LedgerCandidate]) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
@@ -758,10 +758,10 @@ fn Skip_2(it: Skip) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + D
 fn Standing_1(it: Standing) -> trimtab_targets::pulsar::subscriptions::SubscriptionState { it }
 fn Step_1<'a>(it: &Step<'a>) { match it { Step::Ask => {} Step::Attach => {} Step::Acknowledge(f0, f1) => { is::<&'a trimtab_targets::pulsar::subscriptions::SubscriptionState>(f0); is::<Position>(f1); } Step::Delete(f0) => { is::<&'a trimtab_targets::pulsar::subscriptions::SubscriptionState>(f0); } Step::PutBack(f0, f1) => { is::<&'a trimtab_targets::pulsar::subscriptions::SubscriptionState>(f0); is::<Position>(f1); } Step::Detach => {} } }
 fn Step_2<'a>(it: Step<'a>) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Copy { it }
-impl Steps for crate::Minimal {
+impl Steps for super::Minimal {
     fn before<'a>(&'a self, _: Step<'a>) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
 }
-impl Steps for crate::Full {
+impl Steps for super::Full {
     fn before<'a>(&'a self, _: Step<'a>) -> BoxFuture<'a, trimtab_target_api::Result<()>> { unreachable!() }
 }
 fn Steps_1(it: &dyn Steps) {}
@@ -942,13 +942,13 @@ fn Header_1(it: &Header) { match it { Header { scan_order, source, taken_ms } =>
 fn Header_2(it: Header) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Default + PartialEq + Eq { it }
 fn SnapshotTotals_1(it: &SnapshotTotals) { match it { SnapshotTotals { lines, shards, topics } => { is::<u64>(lines); is::<u64>(shards); is::<u64>(topics); } } }
 fn SnapshotTotals_2(it: SnapshotTotals) -> impl Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug + Clone + Copy + Default + PartialEq + Eq { it }
-impl MetadataStore for crate::Minimal {
+impl MetadataStore for super::Minimal {
     fn address(&self) -> &str { unreachable!() }
     fn get_synced<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Valued>>> { unreachable!() }
     fn children_since<'a>(&'a self, _: &'a str, _: &'a Stat) -> BoxFuture<'a, trimtab_target_api::Result<Option<Vec<String>>>> { unreachable!() }
     fn reachable(&self) -> BoxFuture<'_, trimtab_target_api::Result<()>> { unreachable!() }
 }
-impl MetadataStore for crate::Full {
+impl MetadataStore for super::Full {
     fn address(&self) -> &str { unreachable!() }
     fn get_synced<'a>(&'a self, _: &'a str) -> BoxFuture<'a, trimtab_target_api::Result<Option<Valued>>> { unreachable!() }
     fn children_since<'a>(&'a self, _: &'a str, _: &'a Stat) -> BoxFuture<'a, trimtab_target_api::Result<Option<Vec<String>>>> { unreachable!() }
