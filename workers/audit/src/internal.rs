@@ -66,9 +66,10 @@ impl Action {
         match AuditEvent::of(record) {
             AuditEvent::Outcome(outcome) => {
                 (self.verdict, self.status) = (outcome.verdict().into(), outcome.status().into());
-                (self.freed, self.bytes) = (outcome.freed_count(), outcome.measured_bytes());
+                let reasons = outcome.reasons();
+                (self.freed, self.bytes) = (outcome.freed_count(), outcome.measured_bytes(&reasons));
                 self.executor = outcome.executor().into();
-                self.storage = outcome.reasons().into_iter().find(|reason| reason.rule == STORAGE);
+                self.storage = reasons.into_iter().find(|reason| reason.rule == STORAGE);
             }
             AuditEvent::Recovery(recovery) => {
                 (self.verdict, self.status) = ("recover".into(), recovery.state().into());

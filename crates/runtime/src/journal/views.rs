@@ -224,9 +224,9 @@ impl OutcomeView<'_> {
         Outcome::freed_count_of(self.0)
     }
 
-    /// The freed bytes, unless they were not measured.
-    pub fn measured_bytes(self) -> Option<i64> {
+    /// The freed bytes, unless they were not measured. `reasons` is the result of [`Self::reasons`].
+    pub fn measured_bytes(self, reasons: &[Reason]) -> Option<i64> {
         let predicted = self.predicted_bytes().unwrap_or(0);
-        measured_bytes(self.status(), self.verdict(), self.freed_bytes()?, predicted, &self.reasons())
+        measured_bytes(self.status(), self.verdict(), self.freed_bytes()?, predicted, reasons)
     }
 }

@@ -113,7 +113,7 @@ pub(super) fn index_record(
 fn finish_action(db: &Connection, key: &str, record: &Record, outcome: OutcomeView<'_>) -> Result<usize, Failure> {
     let reasons = outcome.reasons();
     let why = reasons.first().filter(|reason| reason.rule != STORAGE).map_or("", |reason| &reason.says);
-    let (status, ledgers, bytes) = (outcome.status(), outcome.freed_count() as i64, outcome.measured_bytes());
+    let (status, ledgers, bytes) = (outcome.status(), outcome.freed_count() as i64, outcome.measured_bytes(&reasons));
     let sql = "UPDATE acts SET at_ms = ?2, status = ?3, ledgers = ?4, bytes = ?5, executor = ?6, why = ?7, \
                trace = max(trace, ?8) WHERE key = ?1";
     execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, outcome.executor(), why, record.trace_id])

@@ -100,11 +100,13 @@ impl Plan {
     /// that could not be read, and the rules, protections and scopes that matched nothing.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let PlanDocument { plan, notes } = &*self.document;
-        let purges =
-            plan.items.iter().any(|item| item.decision.is_some() && purges_stream(item.verdict, &item.subject));
-        let remote_copies = purges.then(|| REMOTE_COPIES.replace('\n', " "));
+        let remote_copies = self.purges_stream().then(|| REMOTE_COPIES.replace('\n', " "));
         let losses = [describe_unmeasured(notes), describe_side_effects(notes), remote_copies];
         losses.into_iter().flatten().chain(plan.problems.iter().chain(&notes.warnings).cloned())
+    }
+
+    pub(crate) fn purges_stream(&self) -> bool {
+        self.decisions().any(|decision| purges_stream(decision.verdict, &decision.subject))
     }
 }
 

@@ -96,11 +96,9 @@ impl Client {
     ) -> anyhow::Result<Scanned> {
         let configs = std::slice::from_ref(&*self.config);
         let evidence_log = open_evidence_log(configs)?;
-        let mut session = PlanSession::open(configs, remember, &self.stop).await?;
+        let history = if remember { History::Record } else { History::Read };
+        let session = PlanSession::open(configs, history, &self.stop).await?;
         let scanned = async {
-            if let Some(error) = session.history_error.take() {
-                return Err(error.context("cannot add the scan to the history"));
-            }
             let input = unless_stopped(&self.stop, PlanInput::connect(&self.config, evidence_log.as_ref())).await?;
             session
                 .scan(ScanRequest { explain, is_saved: true, ..ScanRequest::new(&self.config, &input, scope) }, each)
@@ -118,21 +116,27 @@ pub(crate) fn open_evidence_log(configs: &[ProcessConfig]) -> anyhow::Result<Opt
     asking.map(|config| wiring::open_audit_log(config, "plan", Clock::system())).transpose()
 }
 
+/// Whether scans are added to the history.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    Read,
+    /// Only warns if a local store cannot be locked.
+    RecordIfPossible,
+    Record,
+}
+
 /// The store and the rate limit quotas that the scans of one command share.
 pub(crate) struct PlanSession {
     root: Process,
-    remember: bool,
+    history: History,
     writes_history: bool,
-    /// Why the store could not be locked for `remember`.
-    history_error: Option<anyhow::Error>,
     pub(crate) stop: CancellationToken,
 }
 
 impl PlanSession {
-    /// With `remember`, scans are added to the history if the store can be locked.
     pub(crate) async fn open(
         configs: &[ProcessConfig],
-        remember: bool,
+        history: History,
         stop: &CancellationToken,
     ) -> anyhow::Result<PlanSession> {
         // The store records what a scan wakes, for a release after a crash.
@@ -144,9 +148,8 @@ impl PlanSession {
                 describe_error(&e)
             ));
         }
-        let (root, history_error) = open_store(&configs[0], remember).await.context("cannot read the protections")?;
-        let writes_history = remember && history_error.is_none();
-        Ok(PlanSession { root, remember, writes_history, history_error, stop: stop.clone() })
+        let (root, writes_history) = open_store(&configs[0], history).await?;
+        Ok(PlanSession { root, history, writes_history, stop: stop.clone() })
     }
 
     /// Scans one target, and passes the items to `each`. Several scans can run concurrently.
@@ -185,7 +188,7 @@ impl PlanSession {
         }
         process.select_cluster(inventory.as_ref(), self.writes_history).await?;
         let mut planner = process.planner(inventory, self.writes_history)?;
-        if live.is_none() && !self.remember {
+        if live.is_none() && self.history == History::Read {
             // A snapshot may be older than the history, so only the protections apply.
             planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);
             planner.store = None;
@@ -199,16 +202,19 @@ impl PlanSession {
     }
 }
 
-/// Falls back to reading a local store that cannot be locked, and also returns the cause then.
-async fn open_store(config: &ProcessConfig, remember: bool) -> anyhow::Result<(Process, Option<anyhow::Error>)> {
+/// Also returns whether the store is open for writing.
+async fn open_store(config: &ProcessConfig, history: History) -> anyhow::Result<(Process, bool)> {
+    const UNREADABLE: &str = "cannot read the protections";
     let open = |access| Process::open_store(config.clone(), access);
-    match open(if remember { StoreAccess::Exclusive } else { StoreAccess::ReadOnly }).await {
-        Err(e) if remember && !config.has_shared_store() => {
-            terminal::warn(format!("this scan is not added to the history: {}", describe_error(&e)));
-            Ok((open(StoreAccess::ReadOnly).await?, Some(e)))
+    if history != History::Read {
+        match open(StoreAccess::Exclusive).await {
+            Ok(process) => return Ok((process, true)),
+            Err(e) if config.has_shared_store() => return Err(e.context(UNREADABLE)),
+            Err(e) if history == History::Record => return Err(e.context("cannot add the scan to the history")),
+            Err(e) => terminal::warn(format!("this scan is not added to the history: {}", describe_error(&e))),
         }
-        opened => Ok((opened?, None)),
     }
+    Ok((open(StoreAccess::ReadOnly).await.context(UNREADABLE)?, false))
 }
 
 /// Adds what `apply` verifies before its first action. Only a plan that `is_saved` names a local directory.

@@ -5,7 +5,7 @@ use trimtab_events::{Outcome, Status, StorageTotals, show_ledgers};
 use trimtab_executor::internal::is_stop;
 use trimtab_runtime::internal::systems::{PULSAR, Profile};
 use trimtab_runtime::worker::Failure;
-use trimtab_scanner::internal::caveats::{REMOTE_COPIES, purges_stream};
+use trimtab_scanner::internal::caveats::REMOTE_COPIES;
 use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::args::ApplyArgs;
@@ -29,7 +29,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     let mut print = |progress: Progress<'_>| match progress {
         Progress::Starting => {
             drop(watchdog.take());
-            if !context.json() && plan.decisions().any(|one| purges_stream(one.verdict, &one.subject)) {
+            if !context.json() && plan.purges_stream() {
                 println!("{REMOTE_COPIES}\n");
             }
         }

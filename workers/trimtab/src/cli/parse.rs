@@ -32,6 +32,5 @@ pub(super) fn flag_names() -> Vec<String> {
         let own = command.get_arguments().filter_map(clap::Arg::get_long).map(str::to_owned);
         own.chain(command.get_subcommands().flat_map(collect)).collect()
     }
-    // Images often record their version in `TRIMTAB_VERSION`.
-    collect(&command()).into_iter().filter(|flag| flag != "version").collect()
+    collect(&command())
 }

@@ -19,7 +19,7 @@ use super::planning::TargetRow;
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit};
 use crate::api::plan::write_file;
-use crate::api::planning::{PlanInput, PlanSession, open_evidence_log};
+use crate::api::planning::{History, PlanInput, PlanSession, open_evidence_log};
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;
 
@@ -60,7 +60,8 @@ async fn plan_targets(
     }
     let opened = async {
         let evidence_log = if args.snapshot.is_none() { open_evidence_log(configs)? } else { None };
-        anyhow::Ok((evidence_log, PlanSession::open(configs, args.remember, &context.stop).await?))
+        let history = if args.remember { History::RecordIfPossible } else { History::Read };
+        anyhow::Ok((evidence_log, PlanSession::open(configs, history, &context.stop).await?))
     };
     let retire_all = |_: &_| files.iter().flatten().filter(|_| several).for_each(|file| retire(file));
     let (evidence_log, session) = opened.await.inspect_err(retire_all)?;

@@ -12,6 +12,9 @@ use super::targets::{SECTION_KEYS, default_protections};
 
 const PREFIX: &str = "TRIMTAB_";
 
+/// Images often record their version in `TRIMTAB_VERSION`, so that variable is never an error.
+const IMAGE_VERSION: &str = "VERSION";
+
 /// The variables by name, without the prefix.
 fn variables() -> BTreeMap<String, OsString> {
     let all = std::env::vars_os();
@@ -60,7 +63,7 @@ fn find_key(name: &str) -> Option<(Vec<String>, Kind)> {
 
 /// Returns a warning for each variable that sets no key. Fails if one resembles a key or one of the `flags`.
 pub(crate) fn check_variables(flags: fn() -> Vec<String>) -> Result<Vec<String>, ConfigError> {
-    let check = |name: String| match suggest(&name, &flags()) {
+    let check = |name: String| match suggest(&name, &flags()).filter(|_| name != IMAGE_VERSION) {
         Some(advice) => Err(ConfigError(format!("{PREFIX}{name} is not a setting; unset it, and {advice}"))),
         None => Ok(format!("{PREFIX}{name} is not a setting and is ignored")),
     };
@@ -70,8 +73,7 @@ pub(crate) fn check_variables(flags: fn() -> Vec<String>) -> Result<Vec<String>,
 /// For a program that embeds trimtab. It may show no warnings, and a variable such as `TRIMTAB_EXCLUDE` can be meant to
 /// keep data.
 pub(crate) fn refuse_unknown_variables() -> Result<(), ConfigError> {
-    // Images often record their version in `TRIMTAB_VERSION`.
-    let Some(name) = unknown_variables().find(|name| name != "VERSION") else { return Ok(()) };
+    let Some(name) = unknown_variables().find(|name| name != IMAGE_VERSION) else { return Ok(()) };
     let advice = suggest(&name, &[]).unwrap_or_else(|| "use a configuration key or an argument instead".to_owned());
     Err(ConfigError(format!("{PREFIX}{name} is not a setting; unset it, and {advice}")))
 }

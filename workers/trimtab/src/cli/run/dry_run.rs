@@ -9,7 +9,7 @@ use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
 
 use super::{WithStorage, interrupted_exit, with_notes};
-use crate::api::planning::{PlanInput, PlanSession, ScanRequest, open_evidence_log};
+use crate::api::planning::{History, PlanInput, PlanSession, ScanRequest, open_evidence_log};
 use crate::cli::deployment::watch_start_up;
 use crate::cli::planning::{self, Findings, TargetRow, Total};
 use crate::cli::{Context, Exit};
@@ -37,7 +37,7 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
         format!("Dry run: {} To execute actions, add --apply.", planning::describe_changes(configs).to_lowercase());
     loop {
         // Opened for each round, so that other commands can use the state directory in between.
-        let session = unless_stopped(stop, PlanSession::open(configs, true, stop)).await?;
+        let session = unless_stopped(stop, PlanSession::open(configs, History::RecordIfPossible, stop)).await?;
         let now = Instant::now();
         let mut due: Vec<_> = targets.iter_mut().filter(|target| target.due.is_some_and(|due| due <= now)).collect();
         let scans = due.iter_mut().map(async |target| {
