@@ -200,7 +200,9 @@ async fn plan_warns_of_what_its_totals_omit() {
     let document = Arc::make_mut(&mut plan.document);
     document.notes.accounting.get_or_insert_default().possibly_freed_ledgers = 2;
     document.notes.side_effects = Some(Proposed { acts: 0, ledgers: 5, bytes: 1024 });
-    document.plan.items[0].subject = "jetstream://$G/mail".to_owned();
+    let item = &mut document.plan.items[0];
+    item.subject = "jetstream://$G/mail".to_owned();
+    item.decision.as_mut().unwrap().subject.clone_from(&item.subject);
     assert_eq!(plan.totals().bytes(), None);
     let warnings = plan.warnings().collect::<Vec<_>>().join("\n");
     for expected in ["2 last ledgers", "3 more ledgers", "Mirrors and sources"] {
