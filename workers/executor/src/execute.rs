@@ -147,9 +147,15 @@ impl Executor {
             drop((turn, access));
             return Box::pin(self.attempt_action(origin, decision, is_reserved, Some(&subject), publisher)).await;
         }
+        if let Some(topic) = seen.topic().filter(|_| decision.consume.is_some()) {
+            self.turns.record_close_time(decision, topic);
+        }
         let mut decision = decision.clone();
         match &mut seen {
-            Candidate::Ledger(topic) => self.turns.reduce_trim(&mut decision, topic),
+            Candidate::Ledger(topic) => {
+                self.turns.reduce_trim(&mut decision, topic);
+                self.turns.restore_close_time(&decision, topic);
+            }
             Candidate::Subscriber(log) => self.restore_history(log, &mut decision).await?,
             Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }

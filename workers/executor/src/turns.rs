@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use trimtab_events::names::partitioned_topic_of;
-use trimtab_events::{Candidate, Decision, LastLedger, LedgerCandidate, Loaded, Verdict};
+use trimtab_events::{Candidate, Decision, Evidence, LastLedger, LedgerCandidate, Loaded, Verdict};
 use uuid::Uuid;
 
 #[derive(Default)]
@@ -14,25 +14,27 @@ pub(crate) struct Turns {
     /// By partitioned topic, because the progress of a subscription spans all partitions.
     locks: Mutex<HashMap<String, Weak<RwLock<()>>>>,
     /// The highest ledger that moves, deletions and expiries have freed.
-    freed: TopicLedgers,
+    freed: ByTopic<i64>,
     /// The last ledger of unknown size that an action has opened, and closed without having seen a client.
-    opened: TopicLedgers,
+    opened: ByTopic<i64>,
+    /// The id and the actual close time of the last ledger, which the load of a move replaces with its own time.
+    closed: ByTopic<(i64, i64)>,
 }
 
-/// One ledger id for each topic, kept for the latest scan.
+/// One value for each topic, kept for the latest scan.
 #[derive(Default)]
-struct TopicLedgers(Mutex<(Uuid, HashMap<String, i64>)>);
+struct ByTopic<T>(Mutex<(Uuid, HashMap<String, T>)>);
 
-impl TopicLedgers {
-    fn set(&self, decision: &Decision, id: i64) {
+impl<T: Copy> ByTopic<T> {
+    fn set(&self, decision: &Decision, value: T) {
         let mut latest = self.0.lock();
         if latest.0 != decision.scan.id {
             *latest = (decision.scan.id, HashMap::new());
         }
-        latest.1.insert(topic_of(decision).to_owned(), id);
+        latest.1.insert(topic_of(decision).to_owned(), value);
     }
 
-    fn get(&self, decision: &Decision) -> Option<i64> {
+    fn get(&self, decision: &Decision) -> Option<T> {
         let latest = self.0.lock();
         latest.1.get(topic_of(decision)).copied().filter(|_| latest.0 == decision.scan.id)
     }
@@ -89,6 +91,26 @@ impl Turns {
         self.opened.get(decision)
     }
 
+    /// Call it before an action on a subscription loads the topic.
+    pub(crate) fn record_close_time(&self, decision: &Decision, topic: &LedgerCandidate) {
+        if let (Some(last), &LastLedger::Closed { entries: 1.., closed_ms: closed_ms @ 1.., .. }) =
+            (topic.ledgers.present().and_then(|list| list.last()), &topic.last)
+        {
+            self.closed.set(decision, (last.id, closed_ms));
+        }
+    }
+
+    /// Gives the last ledger of a trim the age that it had before such an action of the same scan. A closed ledger gets
+    /// no new messages. Other ledgers keep the time that the broker measures retention from.
+    pub(crate) fn restore_close_time(&self, decision: &Decision, topic: &mut LedgerCandidate) {
+        let recorded = self.closed.get(decision).filter(|(id, _)| decision.ledgers.last() == Some(id));
+        if let (Some((id, closed_ms)), Evidence::Present(list)) = (recorded, &mut topic.ledgers)
+            && let Some(ledger) = list.iter_mut().find(|info| info.id == id)
+        {
+            ledger.closed_ms = ledger.closed_ms.min(closed_ms);
+        }
+    }
+
     /// Removes from a trim the ledgers and subscriptions that such actions of the same scan have deleted.
     pub(crate) fn reduce_trim(&self, decision: &mut Decision, topic: &LedgerCandidate) {
         let first = topic.ledgers.present().and_then(|list| list.first());
@@ -108,5 +130,51 @@ impl Turns {
             && decision.offloaded_copies.is_empty()
             && self.freed.get(decision) >= Some(*planned)
             && list.iter().all(|info| info.id > *planned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+    use trimtab_events::LedgerInfo;
+
+    use super::*;
+
+    const CLOSED_MS: i64 = 1_000;
+    const LOADED_MS: i64 = 9_000;
+
+    fn example(name: &str) -> Value {
+        let path = format!("{}/../../schemas/examples/0.1.0/{name}.json", env!("CARGO_MANIFEST_DIR"));
+        serde_json::from_slice::<Value>(&std::fs::read(path).unwrap()).unwrap()["data"].take()
+    }
+
+    fn topic(close_times: &[(i64, i64)], last_entries: i64) -> LedgerCandidate {
+        let info = |&(id, closed_ms)| LedgerInfo { id, entries: None, bytes: None, closed_ms, offload: None };
+        LedgerCandidate {
+            ledgers: Evidence::Present(close_times.iter().map(info).collect()),
+            last: LastLedger::Closed { entries: last_entries, bytes: 10, closed_ms: CLOSED_MS },
+            ..serde_json::from_value(example("candidate.ledger")["candidates"][0].take()).unwrap()
+        }
+    }
+
+    #[test]
+    fn only_a_planned_last_ledger_of_the_same_scan_gets_its_age_back() {
+        let expiry = serde_json::from_value(example("decision.expire-then-trim")).unwrap();
+        let expiry = Decision { ledgers: vec![1, 2], ..expiry };
+        let (turns, loaded) = (Turns::default(), topic(&[(1, 500), (2, LOADED_MS), (3, 0)], 0));
+        turns.record_close_time(&expiry, &topic(&[(1, 500), (2, 0)], 5));
+        // A second move finds the empty ledger that the first one opened.
+        turns.record_close_time(&expiry, &loaded);
+        let close_times = |decision: &Decision| {
+            let mut seen = loaded.clone();
+            turns.restore_close_time(decision, &mut seen);
+            Vec::from_iter(seen.ledgers.present().unwrap().iter().map(|info| info.closed_ms))
+        };
+        assert_eq!(close_times(&expiry), [500, CLOSED_MS, 0]);
+        let mut others = [expiry.clone(), expiry.clone(), expiry];
+        others[0].ledgers = vec![1];
+        others[1].scan.id = Uuid::from_u128(1);
+        others[2].subject.push('2');
+        assert_eq!(others.each_ref().map(close_times), [[500, LOADED_MS, 0]; 3]);
     }
 }

@@ -21,7 +21,7 @@ pub struct Plan {
     pub document: Value,
     /// The actions by `namespace/topic`.
     pub actions: BTreeMap<String, Decision>,
-    file: String,
+    pub file: String,
 }
 
 /// Outcomes by `namespace/topic`.

@@ -1,10 +1,11 @@
 //! Topics that have a trim and two stale subscriptions each, on a running cluster with the tenant `shop`.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use serde_json::Value::{self, Null};
 use serde_json::json;
-use trimtab_tests::{eventually, http};
+use trimtab_tests::{eventually, http, time};
 
 use super::fixture::{Cli, Plan};
 
@@ -52,8 +53,9 @@ grace = "0s"
 action = "delete"
 
 [[rules]]
+# The TTL is longer than a move takes, so the expiry must not measure it from that move's load.
 match = ["shop/*/expired"]
-ttl = "1s"
+ttl = "5s"
 override = true
 stale_after = "1s"
 sightings = 2
@@ -120,6 +122,18 @@ fn count(plan: &Plan, verdict: &str) -> usize {
     plan.items("joint/").iter().filter(|item| item["verdict"] == verdict).count()
 }
 
+/// Actions start in the plan's order, but either of these two can get the first turn.
+fn put_expiry_after_first_move(plan: &Plan) {
+    let mut document = plan.document.clone();
+    let items = document["items"].as_array_mut().unwrap();
+    let [expiry, first_move] = ["/expired", "/expired?subscription=a"]
+        .map(|end| items.iter().position(|item| item["subject"].as_str().unwrap().ends_with(end)).unwrap());
+    if expiry < first_move {
+        items.swap(expiry, first_move);
+    }
+    std::fs::write(&plan.file, document.to_string()).unwrap();
+}
+
 /// Since when each subscription of a topic that has an action has been idle.
 fn idle_since(plan: &Plan, topic: &str) -> BTreeMap<String, Value> {
     let stale = plan.items(topic).into_iter().filter_map(|item| item["decision"]["consume"]["stale"].as_array());
@@ -131,6 +145,7 @@ pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&s
     let namespace = if source.contains(&web) { "shop/url-joint" } else { "shop/joint" };
     let (broker, cli) = (Broker { web, namespace }, Cli::new(source).with_file("--config", RULES));
     broker.seed();
+    let past_ttl = Instant::now() + Duration::from_secs(6);
     let scan = |topics: &str| cli.plan(&["--remember", "--namespace", namespace, "--include", topics]);
     let scan_until = |topics: &str, verdicts: &[(&str, usize)]| {
         let is_due = |plan: &Plan| verdicts.iter().all(|(verdict, number)| count(plan, verdict) == *number);
@@ -140,9 +155,14 @@ pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&s
     let marks = scan_until("shop/*/parts*", &[("trim", 2), ("mark", 4)]);
     let _ = cli.try_apply(&marks).1.exits(0);
 
+    // The plan must include the last ledger of `expired`.
+    time::let_pass(past_ttl.saturating_duration_since(Instant::now()));
     let moves =
         scan_until("shop/*/*", &[("trim", 4), ("expire-then-trim", 1), ("consume", 8), ("delete-subscription", 6)]);
     assert_eq!(idle_since(&moves, "parts"), idle_since(&marks, "parts"));
+    if !source.contains(&web) {
+        put_expiry_after_first_move(&moves);
+    }
     let _ = cli.try_apply(&moves).1.exits(0);
 
     // These loads close only empty ledgers.
