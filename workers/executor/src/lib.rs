@@ -27,6 +27,8 @@ mod call;
 pub mod compaction;
 mod compat;
 mod conclusion;
+#[cfg(test)]
+mod examples;
 mod execute;
 mod executor;
 mod history;

@@ -65,12 +65,7 @@ mod tests {
     use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 
     use super::*;
-
-    /// The data of an event that release 0.1.0 published.
-    fn example(name: &str) -> Value {
-        let path = format!("{}/../../schemas/examples/0.1.0/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        serde_json::from_slice::<Value>(&std::fs::read(path).unwrap()).unwrap()["data"].take()
-    }
+    use crate::examples::example;
 
     fn decision() -> Decision {
         serde_json::from_value(example("decision.delete-orphan")).unwrap()

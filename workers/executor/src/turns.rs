@@ -135,18 +135,13 @@ impl Turns {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
     use trimtab_events::LedgerInfo;
 
     use super::*;
+    use crate::examples::example;
 
     const CLOSED_MS: i64 = 1_000;
     const LOADED_MS: i64 = 9_000;
-
-    fn example(name: &str) -> Value {
-        let path = format!("{}/../../schemas/examples/0.1.0/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        serde_json::from_slice::<Value>(&std::fs::read(path).unwrap()).unwrap()["data"].take()
-    }
 
     fn topic(close_times: &[(i64, i64)], last_entries: i64) -> LedgerCandidate {
         let info = |&(id, closed_ms)| LedgerInfo { id, entries: None, bytes: None, closed_ms, offload: None };

@@ -13,8 +13,7 @@ fn scan(number: u128) -> Value {
 }
 
 fn example(name: &str, scan_number: u128) -> Value {
-    let path = format!("{}/../../schemas/examples/0.1.0/{name}.json", env!("CARGO_MANIFEST_DIR"));
-    let mut data = serde_json::from_slice::<Value>(&std::fs::read(path).unwrap()).unwrap()["data"].take();
+    let mut data = crate::examples::example(name);
     data["scan"] = scan(scan_number);
     data
 }
