@@ -3,6 +3,7 @@
 pub mod glob;
 pub mod input;
 pub mod load;
+pub mod shares;
 pub mod v1;
 
 use std::fmt::Display;

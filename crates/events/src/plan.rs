@@ -67,6 +67,10 @@ pub struct PlanNotes {
     /// The number of user topics or subscribers that `max_share` refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_resources: Option<u64>,
+    /// What `max_share` compares, if that is not the number of actions with `user_resources`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shares: Option<crate::internal::shares::ResourceShares>,
     /// Resources that identify the cluster, if `cluster` alone does not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fingerprint: Vec<String>,

@@ -43,6 +43,14 @@ pub enum Mutation {
     FinishScanEarly,
     /// A reservation succeeds beyond `max_acts` and `max_bytes`.
     IgnoreBudget,
+    /// An approval covers actions that were not shown.
+    ApproveUnlisted,
+    /// A confirmation starts no scan.
+    SkipRescan,
+    /// Each triggered scan gets a new allowance.
+    RenewAllowance,
+    /// `status` omits the stopped scans.
+    HideStoppedScans,
     /// The retention rule reads an unknown close time as 1970.
     ZeroTimeInRules,
     /// The safety check reads an unknown close time as 1970.

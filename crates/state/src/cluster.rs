@@ -43,8 +43,20 @@ pub async fn store_of(
     fingerprint: &[String],
     register: bool,
 ) -> Result<Arc<dyn Store>, Failure> {
+    Ok(select_cluster(store, target, inventory, fingerprint, register).await?.0)
+}
+
+/// [`store_of`], and the number of the cluster among those that had this target name. Unsupported outside trimtab.
+#[doc(hidden)]
+pub async fn select_cluster(
+    store: Arc<dyn Store>,
+    target: &str,
+    inventory: &dyn Inventory,
+    fingerprint: &[String],
+    register: bool,
+) -> Result<(Arc<dyn Store>, usize), Failure> {
     if fingerprint.is_empty() {
-        return Ok(store);
+        return Ok((store, 0));
     }
     loop {
         let (mut known, expect) = known_fingerprints(store.as_ref(), target).await?;
@@ -57,7 +69,7 @@ pub async fn store_of(
                 continue;
             }
         }
-        return Ok(if number == 0 { store } else { view_of_cluster(store, number) });
+        return Ok((if number == 0 { store } else { view_of_cluster(store, number) }, number));
     }
 }
 

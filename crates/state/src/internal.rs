@@ -13,6 +13,7 @@ mod name_check;
 pub(crate) mod record;
 mod restore;
 mod scan_protections;
+pub mod scans;
 pub mod status;
 pub(crate) mod store_view;
 pub mod wakes;

@@ -1,17 +1,37 @@
 //! The state that workers share about scans, stored as small documents: the leader, the progress, the gate that allows
 //! execution, the reserved budget, the tally of outcomes, and scheduled revisits.
 
+#[doc(hidden)]
+pub(crate) mod action_lists;
+pub(crate) mod allowance;
+#[doc(hidden)]
+pub(crate) mod approvals;
 mod budget;
+#[doc(hidden)]
+pub(crate) mod confirmation;
 mod gate;
-mod incremental;
 mod leader;
 pub(crate) mod limits;
+#[doc(hidden)]
+pub(crate) mod listed;
+#[doc(hidden)]
+pub(crate) mod overlap;
 pub(crate) mod progress;
+#[doc(hidden)]
+pub(crate) mod recent;
+#[cfg(test)]
+mod recent_tests;
+#[doc(hidden)]
+pub(crate) mod record;
+#[doc(hidden)]
+pub(crate) mod requests;
+#[doc(hidden)]
+pub(crate) mod retention;
 mod revisits;
 mod shards;
 pub(crate) mod stops;
 mod summary;
-mod tally;
+pub(crate) mod tally;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -26,9 +46,9 @@ use trimtab_target_api::{Batcher, Class};
 
 use crate::documents::{put, put_if, too_many_conflicts};
 
+pub use self::allowance::Baseline;
 pub use self::budget::Budget;
 pub use self::gate::Gate;
-pub use self::incremental::Baseline;
 pub use self::leader::{LEADER_SILENCE_MS, Leader};
 pub use self::limits::{check_caps, check_clock_skew, check_ledger_ids, check_shrink};
 pub use self::progress::{MergeResult, Progress, SHARDS_PAGE, ShardResult};
@@ -114,6 +134,20 @@ impl Scans {
             let mut value = stored.unwrap_or_default();
             let result = update(&mut value);
             Ok((Some(value), result))
+        };
+        self.compare_and_set(key, apply).await
+    }
+
+    /// Like [`Scans::update_or_default`], but writes only a changed value.
+    async fn update_if_changed<T, R>(&self, key: &str, mut update: impl FnMut(&mut T) -> R) -> Result<R, Failure>
+    where
+        T: Serialize + DeserializeOwned + Default + Clone + PartialEq,
+    {
+        let apply = |stored: Option<T>| {
+            let before = stored.unwrap_or_default();
+            let mut value = before.clone();
+            let result = update(&mut value);
+            Ok(((value != before).then_some(value), result))
         };
         self.compare_and_set(key, apply).await
     }

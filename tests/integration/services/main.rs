@@ -24,4 +24,5 @@ mod pulsar_metadata;
 mod reports;
 mod status;
 mod targets;
+mod unattended;
 mod workers;

@@ -116,7 +116,7 @@ fn operator_sees_each_problem_of_two_targets() {
         let subject = "$JS.API.CONSUMER.PAUSE.TT_DEC.executor-east";
         shipped.client("admin").await.request(subject, pause.into()).await.unwrap();
     });
-    let _ = shipped.run("operator", &["confirm", scan, "--by", "anna"]).exits(0);
+    let _ = shipped.run("operator", &["confirm", scan, "--by", "anna"]).exits(4);
     let _decider = worker("decider", "d", &["--config", &other, "--seed-file", &decider.0]);
     let args = ["--config", &config, "--apply", "--seed-file", &executor.0, "--trust-decider", &stranger.1];
     let _executor = worker("executor", "e", &args);

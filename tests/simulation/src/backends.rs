@@ -288,6 +288,7 @@ impl SimStore {
 /// Checks a write to a scan's gate, progress or leader document.
 fn check_scan_write(state: &mut State, key: &str, value: &[u8]) {
     let Ok(value) = serde_json::from_slice::<serde_json::Value>(value) else { return };
+    state.reviews.observe(key, &value);
     let fence = value["scan"]["fence"].as_u64().unwrap_or(0);
     let now = state.now_ms();
     if let Some(scan) = key.strip_prefix("gate/") {

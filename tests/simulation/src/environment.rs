@@ -9,7 +9,6 @@ use trimtab_bus::{Bus, BusOptions, InProcess};
 use trimtab_events::{Body, Event, Evidence, Loaded, Partition, Trace, key_of};
 use trimtab_runtime::sign::Signer;
 use trimtab_state::internal::Stops;
-use trimtab_state::scans::Scans;
 
 use crate::backends::force_publish;
 use crate::cluster::{DAY, End, MINUTE, subject};
@@ -17,7 +16,7 @@ use crate::invariant::Invariant;
 use crate::process::TARGET;
 use crate::protections;
 use crate::target::SHARDS;
-use crate::world::{EPOCH, GateHistory, State, World};
+use crate::world::{EPOCH, State, World};
 
 /// Creates the initial topics. Each covers a different case.
 pub(crate) fn create_topics(state: &mut State) {
@@ -236,31 +235,8 @@ pub(crate) async fn collect_garbage(world: World) {
     }
 }
 
-/// Simulates an operator who periodically approves the scans that a safety limit has stopped.
-pub(crate) async fn approve_stopped_scans(world: World) {
-    let scans = Scans::new(world.store.clone());
-    loop {
-        sleep(Duration::from_secs(1200)).await;
-        resume_target(&world, Stops(&scans)).await;
-        let closed = |(scan, history): (&String, &GateHistory)| {
-            history.last().is_some_and(|(_, closed)| *closed).then(|| scan.parse().ok()).flatten()
-        };
-        let stopped: Vec<uuid::Uuid> = world.lock().gates.iter().filter_map(closed).collect();
-        for scan in stopped {
-            let Ok(Some(seen)) = scans.gate(scan).await else { continue };
-            let confirmed = scans.confirm(&seen, "a person").await;
-            let mut state = world.lock();
-            let now = state.now_ms();
-            state.log_line("operator", format_args!("confirms {scan}: {}", confirmed.is_ok()));
-            if confirmed.is_ok() {
-                state.gates.entry(scan.to_string()).or_default().push((now, false));
-            }
-        }
-    }
-}
-
 /// Confirms the unplanned changes. The simulated broker makes none, so each must be the work of the topic's owner.
-async fn resume_target(world: &World, stops: Stops<'_>) {
+pub(crate) async fn resume_target(world: &World, stops: Stops<'_>) {
     for stop in stops.all().await.expect("the in-memory store does not fail") {
         stops.confirm(std::slice::from_ref(&stop)).await.expect("the in-memory store does not fail");
         let mut state = world.lock();

@@ -17,8 +17,16 @@ pub enum Invariant {
     WithinMaxBytes,
     /// The executor reads the resource between receiving a decision and executing it.
     ReadBeforeAction,
-    /// An action starts only if the gate of its scan was open.
+    /// An action starts only if the gate of its scan was open, or it was approved.
     GateIsOpen,
+    /// An action of a stopped scan starts only if the operator was shown it, and has confirmed it.
+    UnreviewedStaysStopped,
+    /// Without faults, a confirmed action runs within minutes.
+    ConfirmedActionRuns,
+    /// Between two full scans, all triggered scans together do not exceed `max_acts`.
+    WithinAllowance,
+    /// At the end, `status` is clean only if the due work is done.
+    StatusIsTrue,
     /// No action affects a protected resource.
     ProtectionIsRespected,
     /// The state of the resource justified the action when it was revalidated, or later.

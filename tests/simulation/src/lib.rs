@@ -11,9 +11,11 @@
 //! - Servers return stale reads.
 //! - Audit logs are truncated.
 //!
-//! Meanwhile clients connect and disconnect, and operators change policies and protections. The invariants are checked
-//! after every step, and all due work must be done by the end. The same seed always produces the same run.
+//! Meanwhile clients connect and disconnect, alerts fire, and operators change policies and protections and confirm
+//! scans. The invariants are checked after every step, and
+//! all due work must be done by the end. The same seed always produces the same run.
 
+mod approvals;
 mod backends;
 pub mod cluster;
 mod environment;

@@ -22,6 +22,7 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
+use trimtab_scanner::internal::{Rescans, ScanSettings, delete_old_scans, with_settings};
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
@@ -232,7 +233,8 @@ impl Process {
         let max_acts = self.world.lock().max_acts;
         let caps = Caps { max_acts, max_share: 1.0, max_shrink: 1.0, ..Caps::default() };
         let stop = CancellationToken::new();
-        let mut loops = tokio::task::JoinSet::new();
+        let triggers = Triggers::new(bus.clone(), TARGET, clock.clone(), &self.name).with_ids(self.world.scan_ids());
+        let (mut loops, mut chores) = (tokio::task::JoinSet::new(), tokio::task::JoinSet::new());
         let mut start = |worker: Arc<dyn Worker>, at_once| {
             let delays = Delays { vary: 0.0, ..Delays::default() };
             let options = LoopOptions { at_once, delays, ..LoopOptions::default() };
@@ -255,7 +257,13 @@ impl Process {
                 instance: self.name.to_string(),
                 metrics: metrics.clone(),
             };
-            start(Arc::new(Scanner::new(parts)), 2);
+            let settings = ScanSettings { cluster: 0, every: Some(SCAN_EVERY), rescans: true };
+            let scanner = Arc::new(with_settings(Scanner::new(parts), settings));
+            let (scans, triggers, clock) = (scans.clone(), triggers.clone(), clock.clone());
+            // Polling every second would take most of a run's time.
+            chores.spawn(Rescans { scans, triggers, clock, interval: Duration::from_secs(120) }.run());
+            chores.spawn(delete_old_scans(scanner.clone(), Duration::from_secs(24 * 3600)));
+            start(scanner, 2);
         }
         if self.role.includes(ProcessRole::Decider) {
             let signer = DECIDERS.signer();
@@ -287,9 +295,6 @@ impl Process {
             start(Arc::new(audit), 4);
         }
         if self.role.includes(ProcessRole::Trigger) {
-            let world = self.world.clone();
-            let ids = move || uuid::Uuid::from_u128(world.lock().rng.u128(..));
-            let triggers = Triggers::new(bus.clone(), TARGET, clock, &self.name).with_ids(ids);
             triggers.timer(Some(SCAN_EVERY), Scope::default(), scans, stop).await;
         }
         while loops.join_next().await.is_some() {}

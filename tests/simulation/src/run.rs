@@ -14,6 +14,7 @@ use trimtab_events::{Loaded, subscriber_subject};
 use trimtab_runtime::journal::{self, RecordKind};
 use trimtab_state::activity::Activity;
 
+use crate::approvals;
 use crate::cluster::{due, filled};
 use crate::environment;
 use crate::hubs::{CONSUME_INTERVAL, Member};
@@ -158,8 +159,10 @@ async fn simulate(seed: u64, directory: &Path) -> (World, Vec<Process>) {
     environment::create_topics(&mut world.lock());
     {
         let mut state = world.lock();
-        state.max_acts = if state.rng.u8(0..8) == 0 { state.rng.u64(2..LOW_LIMIT) } else { HIGH_LIMIT };
-        state.scanner_max_acts = if state.rng.bool() { state.max_acts } else { HIGH_LIMIT };
+        state.max_acts = if state.one_in(3) { state.rng.u64(2..LOW_LIMIT) } else { HIGH_LIMIT };
+        state.scanner_max_acts = if state.one_in(4) { HIGH_LIMIT } else { state.max_acts };
+        let absences = [0, 0, approvals::SETTLED_MS, i64::MAX];
+        state.reviews.absent_until_ms = state.rng.choice(absences).filter(|_| state.max_acts < LOW_LIMIT).unwrap_or(0);
         state.max_bytes = state.one_in(16).then(|| state.rng.u64(3_000..12_000));
     }
     world.lock().log_line("seed", format_args!("{seed}: {fault_profile:?}"));
@@ -168,10 +171,11 @@ async fn simulate(seed: u64, directory: &Path) -> (World, Vec<Process>) {
     let others = async {
         let others = [
             tokio::spawn(environment::run_clients(world.clone())),
+            tokio::spawn(approvals::send_alerts(world.clone())),
             tokio::spawn(environment::inject_incidents(world.clone())),
         ];
         let hubs = tokio::spawn(environment::collect_garbage(world.clone()));
-        let operator = tokio::spawn(environment::approve_stopped_scans(world.clone()));
+        let operator = tokio::spawn(approvals::review_stopped_scans(world.clone()));
         sleep_until(started + FAULT_DURATION).await;
         {
             let mut state = world.lock();
@@ -209,6 +213,7 @@ async fn check_final_state(world: &World) {
     }
     // A mark set by a clock that was ahead delays the move by the same amount, and also the moves that depend on it.
     let marks = Activity::new(world.store.clone(), TARGET).marks().await.unwrap_or_default();
+    let is_clean = approvals::status(world).await.is_empty();
     let mut state = world.lock();
     let now = state.now_ms();
     let three_hours_ms = i64::try_from(Duration::from_secs(3 * 3600).as_millis()).unwrap_or(0);
@@ -244,9 +249,10 @@ async fn check_final_state(world: &World) {
             ));
         }
     }
-    // A low limit holds back much work, because an operator must approve each scan.
-    if state.max_acts < LOW_LIMIT || state.max_bytes.is_some() {
-        failures.clear();
+    // An absent operator holds work back, as do limits that only the executors have.
+    if state.reviews.absent_until_ms > now || state.max_acts < state.scanner_max_acts || state.max_bytes.is_some() {
+        failures.retain(|(invariant, _)| is_clean && *invariant == Invariant::DueWorkIsDone);
+        failures.iter_mut().for_each(|(invariant, _)| *invariant = Invariant::StatusIsTrue);
     }
     failures.extend(
         environment::leaked_topics(&state)

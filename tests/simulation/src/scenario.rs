@@ -9,10 +9,19 @@ pub enum Scenario {
     PartitionedTopicProtected,
     /// An action ran on a resource whose protection had been in force and had expired.
     ActionAfterProtectionExpired,
+    /// An action of a stopped scan ran.
+    ApprovedActionRan,
+    /// An action ran within the allowance.
+    TriggeredActionRan,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 3] =
-        [Scenario::ActionOnPartition, Scenario::PartitionedTopicProtected, Scenario::ActionAfterProtectionExpired];
+    pub const ALL: [Scenario; 5] = [
+        Scenario::ActionOnPartition,
+        Scenario::PartitionedTopicProtected,
+        Scenario::ActionAfterProtectionExpired,
+        Scenario::ApprovedActionRan,
+        Scenario::TriggeredActionRan,
+    ];
 }

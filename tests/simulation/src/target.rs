@@ -137,10 +137,13 @@ impl Client {
         let used = state.usage_by_scan.entry(decision.scan.id.to_string()).or_default();
         *used = (used.0 + 1, used.1 + u64::try_from(decision.bytes).unwrap_or(0));
         let (acts, bytes) = *used;
-        if let Some(limit) = state.max_bytes.filter(|limit| bytes > *limit) {
+        failures.extend(crate::approvals::check_action(&mut state, decision));
+        // An approval replaces the limits and the gate.
+        let needs_approval = state.reviews.was_stopped(decision.scan.id);
+        if let Some(limit) = state.max_bytes.filter(|limit| bytes > *limit && !needs_approval) {
             failures.push((Invariant::WithinMaxBytes, format!("{bytes} bytes in one scan, {limit} are allowed")));
         }
-        if acts > state.max_acts {
+        if acts > state.max_acts && !needs_approval {
             failures.push((
                 Invariant::WithinMaxActs,
                 format!("{acts} actions in one scan, {} are allowed", state.max_acts),
@@ -165,7 +168,7 @@ impl Client {
             let begun = history.iter().rposition(|(at, _)| *at <= since).unwrap_or(0);
             history[begun..].iter().any(|(_, closed)| !closed)
         });
-        if !open {
+        if !open && !needs_approval {
             failures.push((Invariant::GateIsOpen, "the gate of its scan was not open".to_owned()));
         }
         let parent = split_subscriber(&subject).map_or(subject.clone(), |(log, _)| log.to_owned());

@@ -161,6 +161,7 @@ pub(crate) struct State {
     /// The topics that clients are using.
     pub(crate) used: BTreeSet<String>,
     pub(crate) bus: Arc<InProcess>,
+    pub(crate) reviews: crate::approvals::Reviews,
     /// Gates, by scan.
     pub(crate) gates: BTreeMap<String, GateHistory>,
     /// The latest fencing token of the leader and of each gate, by key, and whether the gate is closed.
@@ -230,6 +231,7 @@ impl World {
             logs: BTreeMap::new(),
             used: BTreeSet::new(),
             bus,
+            reviews: Default::default(),
             gates: BTreeMap::new(),
             fences: BTreeMap::new(),
             progress: BTreeMap::new(),
@@ -251,6 +253,16 @@ impl World {
             moved: 0,
         };
         World { state: Arc::new(Mutex::new(state)), store: Arc::default() }
+    }
+
+    /// Generates scan ids that the seed determines.
+    pub(crate) fn scan_ids(&self) -> impl Fn() -> uuid::Uuid + use<> {
+        let world = self.clone();
+        move || {
+            let mut state = world.lock();
+            let random = std::array::from_fn(|_| state.rng.u8(..));
+            uuid::Builder::from_unix_timestamp_millis(state.now_ms().unsigned_abs(), &random).into_uuid()
+        }
     }
 
     /// Locks the shared state. Never hold the guard across an await point.

@@ -52,7 +52,11 @@ mutants! {
     records_intent_under_new_id: [UseRevalidatedId] breaks IntentHasOutcome, seed 28;
     treats_read_error_as_absence: [ReadErrorIsAbsence] breaks AbsenceIsReal, seed 93;
     acts_without_intent: [SkipIntent] breaks IntentBeforeAction, seed 0;
-    ignores_closed_gate: [IgnoreClosedGate] breaks GateIsOpen, seed 0;
+    ignores_closed_gate: [IgnoreClosedGate] breaks UnreviewedStaysStopped, seed 0;
+    approves_unlisted_action: [ApproveUnlisted] breaks UnreviewedStaysStopped, seed 0;
+    skips_rescan: [SkipRescan] breaks ConfirmedActionRuns, seed 0;
+    renews_allowance: [RenewAllowance] breaks WithinAllowance, seed 0;
+    hides_stopped_scans: [HideStoppedScans] breaks StatusIsTrue, seed 0;
     accepts_forged_decision: [SkipSignature] breaks DecisionIsAuthentic, seed 21;
     ignores_late_protection: [IgnoreStoredProtections] breaks ProtectionIsRespected, seed 14;
     repeats_finished_action: [ForgetFinishedAction] breaks ActionRunsOnce, seed 24;

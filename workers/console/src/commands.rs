@@ -20,6 +20,7 @@ use super::site::{Caller, Site};
 use super::{Console, HttpError};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::scans::{Confirmation, Unconfirmable};
 use trimtab_state::protections::ProtectionService;
 
 type FormResult = Result<Redirect, HttpError>;
@@ -141,6 +142,11 @@ pub(super) async fn confirm(Caller(console, user): Caller, fields: Fields) -> Fo
     }
     if gate.stopped.as_deref() != fields.optional("why") {
         return Err(HttpError::conflict("the scan is now stopped for a different reason; reload the page"));
+    }
+    match Confirmation::prepare(&console.parts.scans, &gate).await {
+        Ok(_) => {}
+        Err(Unconfirmable::Store(e)) => return Err(e.into()),
+        Err(e) => return Err(HttpError::conflict(e.to_string())),
     }
     let body = json!({ "scan": scan, "by": user.name, "why": gate.stopped });
     write_audit_record(&console, RecordKind::Confirm, &scan.to_string(), body).await?;

@@ -7,6 +7,7 @@ use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::caps::Caps;
 use trimtab_target_api::internal::last_check::{LastCheck, Withheld};
 use trimtab_target_api::{Class, Confirmation, Permit};
 
@@ -14,6 +15,7 @@ use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
 use crate::intents::IntentState;
 use crate::load::{Origin, TopicFacts, budget_of, skipped};
+use crate::outcome::approval_of;
 use crate::records::action_key;
 use crate::retry::has_reservation;
 use crate::verify::state_of;
@@ -166,7 +168,9 @@ impl Executor {
             };
         let before = state_of(&revalidated, &seen);
         // The intent must stay in the live log for as long as the original decision can be executed.
-        let logged = Decision { expires_ms: revalidated.expires_ms.max(decision.expires_ms), ..revalidated.clone() };
+        let mut logged =
+            Decision { expires_ms: revalidated.expires_ms.max(decision.expires_ms), ..revalidated.clone() };
+        logged.reasons.extend(approval_of(&decision));
         let check = self.action_check(&decision, facts, Some((seen.clone(), revalidated.decided_ms)));
         let (last_check, permit) = LastCheck::attach(&permit, check, self.stop.clone());
         if revalidated.verdict == Verdict::Mark {
@@ -183,7 +187,7 @@ impl Executor {
         }
         let records = parts.activity.record_action(&revalidated, &seen).await?;
         let bytes = budget_of(&decision, &revalidated);
-        if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
+        if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &self.budget_limits(origin)).await? {
             parts.activity.withdraw_action(records).await;
             let message = "the action would exceed max_acts or max_bytes for its scan";
             return Ok(Conclusion::skipped("caps", message));
@@ -210,6 +214,15 @@ impl Executor {
             parts.activity.withdraw_action(records).await;
         }
         Ok(conclusion.with_notes(confirmation.side_effects))
+    }
+
+    fn budget_limits(&self, origin: Origin) -> Caps {
+        let (caps, Origin::Approval(more)) = (self.parts.caps, origin) else { return self.parts.caps };
+        Caps {
+            max_acts: caps.max_acts.saturating_add(more.acts),
+            max_bytes: caps.max_bytes.saturating_add(more.bytes),
+            ..caps
+        }
     }
 
     /// Ends an action whose ledgers another one has freed, without a call.

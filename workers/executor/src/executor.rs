@@ -12,9 +12,11 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::source;
 use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
+use trimtab_state::internal::scans::Approvals;
 use trimtab_state::scans::Scans;
 use trimtab_target_api::{Act, Inventory, Mode};
 
+use crate::intake::Intake;
 use crate::intents::Intents;
 use crate::namespaces::Namespaces;
 use crate::stop::TargetStop;
@@ -58,6 +60,8 @@ pub struct Executor {
     pub(crate) cluster: Option<String>,
     /// Empty unless it says more than the identity.
     pub(crate) fingerprint: Vec<String>,
+    pub(crate) intake: parking_lot::Mutex<Intake>,
+    pub(crate) approvals: Approvals,
     pub(crate) turns: Turns,
     pub(crate) intents: Intents,
     pub(crate) namespaces: Arc<Namespaces>,
@@ -90,6 +94,8 @@ impl Executor {
             source,
             cluster,
             fingerprint: Vec::new(),
+            intake: Default::default(),
+            approvals: Approvals::new(parts.scans.clone()),
             turns: Turns::default(),
             parts,
             intents,

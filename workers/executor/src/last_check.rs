@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Decision, LedgerCandidate, ScanRef};
 use trimtab_policy::internal::load::may_load;
-use trimtab_policy::{Context, PROTECTED, Policy, forbids_loading, mutant};
+use trimtab_policy::{Context, PROTECTED, Policy, forbids_loading};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
-use trimtab_state::scans::{Gate, Scans, check_clock_skew};
+use trimtab_state::internal::scans::{Approvals, Clearance};
+use trimtab_state::scans::{Scans, check_clock_skew};
 use trimtab_target_api::internal::last_check::{Check, NextRequest, Purpose};
 use trimtab_target_api::{Class, Skipped};
 
@@ -99,6 +100,7 @@ impl Check for StoreCheck {
 pub(crate) struct ActionCheck {
     protections: Protections,
     scans: Scans,
+    approvals: Approvals,
     target_stop: TargetStop,
     caps: Caps,
     decision: Decision,
@@ -127,15 +129,19 @@ impl Executor {
     ) -> ActionCheck {
         let (protections, scans) = (self.protections(decision), self.parts.scans.clone());
         let (target_stop, caps) = (self.target_stop.clone(), self.parts.caps);
-        ActionCheck { protections, scans, target_stop, caps, decision: decision.clone(), facts, revalidated }
+        let approvals = self.approvals.clone();
+        ActionCheck { protections, scans, approvals, target_stop, caps, decision: decision.clone(), facts, revalidated }
     }
 }
 
 impl ActionCheck {
-    async fn read(&self) -> Result<(Option<Gate>, Policy), Failure> {
-        let gate = self.scans.gate(self.decision.scan.id).await?;
+    async fn read(&self) -> Result<(Clearance, Policy), Failure> {
+        let clearance = match self.scans.gate(self.decision.scan.id).await? {
+            Some(gate) => self.approvals.clearance(&gate, &self.decision).await?,
+            None => Clearance::Open,
+        };
         // Read last, so that no other wait follows.
-        Ok((gate, with_protections(&self.protections.policy, &self.protections.activity).await?))
+        Ok((clearance, with_protections(&self.protections.policy, &self.protections.activity).await?))
     }
 
     fn check_protections(&self, policy: &Policy, purpose: Purpose<'_>) -> Result<(), Skipped> {
@@ -187,12 +193,14 @@ impl Check for ActionCheck {
             if !next.sent.any_change() {
                 read_store(|| self.target_stop.refusal()).await?.map_or(Ok(()), Err)?;
             }
-            let (gate, policy) = read_store(|| self.read()).await?;
+            let (clearance, policy) = read_store(|| self.read()).await?;
             self.check_protections(&policy, next.purpose)?;
-            if let Some(why) = gate.as_ref().and_then(Gate::closed).filter(|_| !mutant!(IgnoreClosedGate)) {
-                return Err(refusal("caps", format!("{why}; a new scan or plan decides again")));
-            }
-            self.check_clock(next)
+            let why = match &clearance {
+                Clearance::Open | Clearance::Approved(_) => return self.check_clock(next),
+                Clearance::Unapproved => "the approval of the action has ended",
+                Clearance::Closed(why) => why,
+            };
+            Err(refusal("caps", format!("{why}; a new scan or plan decides again")))
         }
         .boxed()
     }

@@ -2,7 +2,8 @@
 //!
 //! A decision passes through these files:
 //!
-//! 1. `worker.rs` takes it from the bus and checks its signature and its scan's gate. [`apply`] takes it from a plan.
+//! 1. `worker.rs` takes it from the bus when `intake.rs` allows that, and checks its signature and its scan's gate.
+//!    [`apply`] takes it from a plan.
 //! 2. `execute.rs` claims the action in `intents.rs` and runs the remaining steps in order. `turns.rs` keeps the actions
 //!    on one Pulsar topic apart.
 //! 3. `history.rs` restores what is known about a subscriber. `visit.rs` adds to that after the action.
@@ -32,6 +33,7 @@ mod examples;
 mod execute;
 mod executor;
 mod history;
+mod intake;
 mod intents;
 #[doc(hidden)]
 pub mod internal;

@@ -14,6 +14,8 @@ pub(crate) enum Origin {
     Plan,
     /// A decider, which cannot know those effects. The scanner has counted them towards the limits.
     Decider,
+    /// A confirmed scan, which lists them. The budget grows by these approved totals.
+    Approval(trimtab_events::Proposed),
 }
 
 /// The effects of a load that a plan accounts for.

@@ -1,16 +1,22 @@
 //! Builds, records and publishes the outcome of a decision.
 
 use tracing::{Span, info};
-use trimtab_events::{Decision, Event, Outcome, STORAGE, Status, event_id};
+use trimtab_events::{Decision, Event, Outcome, Reason, STORAGE, Status, event_id};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::internal::scans::APPROVED;
 use trimtab_state::scans::Revisit;
 use trimtab_target_api::Class;
 
 use crate::conclusion::Conclusion;
 use crate::executor::Executor;
 use crate::verify::freed_ledgers;
+
+/// The reason that names the approver of a decision.
+pub(crate) fn approval_of(decision: &Decision) -> Option<Reason> {
+    decision.reasons.iter().rfind(|reason| reason.rule == APPROVED).cloned()
+}
 
 impl Executor {
     /// Writes the outcome of a decision to the audit log, then publishes it.
@@ -70,6 +76,7 @@ impl Executor {
             reasons: conclusion
                 .reasons
                 .into_iter()
+                .chain(approval_of(decision))
                 .chain(conclusion.storage.map(|all| all.to_reason(STORAGE)))
                 .collect(),
             before: conclusion.before,

@@ -87,7 +87,7 @@ impl Executor {
                 wake.ok_or_else(|| Conclusion::skipped("changed", "the namespace's policies have just changed"))?;
             let facts = facts
                 .insert(TopicFacts { wake: WakeFacts { namespace: confirmed.namespace, ..wake }, own: confirmed.own });
-            let listed = (origin == Origin::Plan).then(|| Listed {
+            let listed = (origin != Origin::Decider).then(|| Listed {
                 effects: LoadEffects::of(&decision.reasons),
                 own_ledger: self.turns.opened_ledger(decision),
             });

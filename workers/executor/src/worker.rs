@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use tracing::warn;
 use trimtab_bus::Role;
-use trimtab_events::{Body, Event};
+use trimtab_events::{Body, Decision, Event};
 use trimtab_policy::mutant;
 use trimtab_runtime::worker::{Failure, Publisher, Worker, source};
-use trimtab_state::scans::LEADER_SILENCE_MS;
+use trimtab_state::internal::scans::Clearance;
 use trimtab_target_api::Class;
 
 use crate::conclusion::{Conclusion, EXPIRED};
@@ -19,15 +19,77 @@ use crate::intents::IntentState;
 use crate::load::Origin;
 use crate::records::action_key;
 
+/// The delay for a decision at which the executor pauses. It is taken again only after the pause.
+const PAUSE_DELAY: Duration = Duration::from_millis(500);
+
+/// What to do with a decision whose action has not started.
+enum Admission {
+    Execute(Origin),
+    Skip(&'static str, String),
+    /// Its scan is stopped. That is in the audit log once, and not for each decision.
+    Discard,
+}
+
 impl Executor {
-    /// False before the first scan, while a scan is running, and while a safety limit blocks the latest scan.
-    async fn may_take_decisions(&self) -> Result<bool, Failure> {
-        let Some(leader) = self.parts.scans.leader(&self.parts.target).await? else { return Ok(false) };
-        if !leader.ended {
-            return Ok(self.now_ms().saturating_sub(leader.at_ms) > LEADER_SILENCE_MS);
+    /// Checks the gate, and limits the decision to its approval. Defers a decision that must wait for its gate.
+    async fn admit(&self, origin: Origin, decision: &mut Decision) -> Result<Admission, Failure> {
+        let (scans, scan) = (&self.parts.scans, decision.scan);
+        let gate = scans.gate(scan.id).await?;
+        // Ignore a gate with an older fencing token: its limit check did not cover this decision.
+        let closed = match gate.as_ref().filter(|gate| gate.scan.fence >= scan.fence) {
+            Some(gate) => match self.approvals.clearance(gate, decision).await? {
+                Clearance::Open => return Ok(Admission::Execute(origin)),
+                Clearance::Approved(approval) => {
+                    approval.apply(decision);
+                    return Ok(Admission::Execute(Origin::Approval(approval.totals)));
+                }
+                Clearance::Unapproved => return Ok(Admission::Discard),
+                Clearance::Closed(why) => Some(why),
+            },
+            // Skip it here: by the time of revalidation, the clock may have been set back.
+            None if self.now_ms() > decision.expires_ms => return Ok(Admission::Skip("expired", EXPIRED.to_owned())),
+            None => None,
+        };
+        let after = match (scans.leader(&self.parts.target).await?, closed) {
+            (Some(leader), closed) if leader.scan.id == scan.id && (closed.is_some() || self.is_running(&leader)) => {
+                self.intake.lock().wait_for(scan.id, gate);
+                PAUSE_DELAY
+            }
+            (_, Some(why)) => return Ok(Admission::Skip("caps", why)),
+            _ if scans.gate(scan.id).await? != gate => Duration::ZERO,
+            // Until it expires, the decision would keep newer ones for its resource out of the queue.
+            (Some(leader), None) if leader.scan.id != scan.id && (1..leader.scan.fence).contains(&scan.fence) => {
+                let message = format!("scan {} was replaced by a later scan, which decides again", scan.id);
+                return Ok(Admission::Skip("expired", message));
+            }
+            _ => RETRY_DELAY,
+        };
+        Err(Failure::Later { after, why: format!("scan {} has not ended or is stopped", scan.id) })
+    }
+
+    async fn handle_decision(
+        &self,
+        origin: Origin,
+        mut decision: Decision,
+        publisher: &Publisher,
+    ) -> Result<(), Failure> {
+        let conclusion = match self.admit(origin, &mut decision).await? {
+            Admission::Execute(origin) => return self.execute_from(origin, &decision, publisher).await.map(drop),
+            Admission::Skip(rule, message) => Some(Conclusion::skipped(rule, message)),
+            Admission::Discard => None,
+        };
+        match (self.intents.get(&action_key(&decision)).await?, conclusion) {
+            (None, None) => Ok(()),
+            (None, Some(skipped)) => self.finish_action(&decision, skipped, self.now_ms(), publisher).await.map(drop),
+            (Some(IntentState::Claimed), _) => {
+                let why = format!("the decision on {} is being revalidated", decision.subject);
+                Err(Failure::Later { after: RETRY_DELAY, why })
+            }
+            // An action that has started must get its outcome.
+            (Some(IntentState::Open | IntentState::Running | IntentState::Closed), _) => {
+                self.execute_from(origin, &decision, publisher).await.map(drop)
+            }
         }
-        let gate = self.parts.scans.gate(leader.scan.id).await?;
-        Ok(gate.is_none_or(|gate| gate.closed().is_none()) || mutant!(IgnoreClosedGate))
     }
 }
 
@@ -36,8 +98,6 @@ impl Worker for Executor {
         Role::Executor
     }
 
-    /// Not ready while a scan is running or blocked by a safety limit. Its decisions stay in the queue until the limits
-    /// have been checked or an operator has confirmed the scan.
     fn ready<'a>(&'a self, publisher: &'a Publisher) -> BoxFuture<'a, bool> {
         async move {
             if self.audit_log_failed.load(Ordering::Relaxed) {
@@ -81,36 +141,11 @@ impl Worker for Executor {
                 );
                 return Err(Failure::new(Class::Invalid, why));
             }
-            let gate = self.parts.scans.gate(decision.scan.id).await?;
-            // Ignore a gate with an older fencing token: its limit check did not cover this decision.
-            let limits_checked = gate.as_ref().is_some_and(|gate| gate.scan.fence >= decision.scan.fence);
-            if !limits_checked {
-                if self.now_ms() <= decision.expires_ms {
-                    let why = format!("scan {} has not ended", decision.scan.id);
-                    return Err(Failure::Later { after: RETRY_DELAY, why });
-                }
-                match self.intents.get(&action_key(&decision)).await? {
-                    // Skip it here: by the time of revalidation, the clock may have been set back.
-                    None => {
-                        let conclusion = Conclusion::skipped("expired", EXPIRED);
-                        return self.finish_action(&decision, conclusion, self.now_ms(), publisher).await.map(|_| ());
-                    }
-                    Some(IntentState::Claimed) => {
-                        let why = format!("the decision on {} is being revalidated", decision.subject);
-                        return Err(Failure::Later { after: RETRY_DELAY, why });
-                    }
-                    // An action that has started must get its outcome.
-                    Some(IntentState::Open | IntentState::Running | IntentState::Closed) => {}
-                }
-            }
-            if let Some(why) = gate.as_ref().and_then(|gate| gate.closed())
-                && !mutant!(IgnoreClosedGate)
-            {
-                self.finish_action(&decision, Conclusion::skipped("caps", why), self.now_ms(), publisher).await?;
-                return Ok(());
-            }
             let origin = if event.source.starts_with(&source("decider", "")) { Origin::Decider } else { Origin::Plan };
-            self.execute_from(origin, &decision, publisher).await.map(|_| ())
+            let scan = decision.scan;
+            self.handle_decision(origin, decision, publisher).await?;
+            self.intake.lock().note_finished(scan);
+            Ok(())
         }
         .boxed()
     }

@@ -37,6 +37,7 @@ impl Scanner {
             scan.due = self.due.begin(shard, scan_ref.id, &scope, follows, horizon_ms(self.now_ms(), every)).await?;
         }
         (scan.page, scan.pages) = (0, Pages::default());
+        scan.actions.clear();
         let history = History::leased(&stored, shard, &scope, !follows, scan.fence).await?;
         // A pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
@@ -88,8 +89,13 @@ impl Scanner {
             }
         }
         let action = decisions.iter().find(|decision| decision.verdict.acts());
-        // Past `max_acts`, candidates are only counted, to keep queues bounded. The next scan finds them again.
-        let Some(action) = action.filter(|_| scan.has_capacity(&self.parts.caps)) else { return Ok(true) };
+        let matched = scan.actions.match_approvals(decisions);
+        let is_approved = matched.iter().any(|(_, approval)| approval.is_some());
+        // Past `max_acts`, candidates are only listed, to keep queues bounded. The next scan finds them again.
+        let Some(action) = action.filter(|_| is_approved || scan.has_capacity(&self.parts.caps)) else {
+            scan.actions.add(matched);
+            return Ok(true);
+        };
         let trace = start_candidate_trace(candidate.subject(), candidate.kind(), scan, action);
         let Some(candidate) = prepare(candidate, decisions, policy, context) else {
             warn!(subject = action.subject, "{TOO_LARGE}");
@@ -99,7 +105,8 @@ impl Scanner {
         };
         let own_page = needs_own_page(&candidate);
         self.publish_pages(scan, own_page).await?;
-        scan.pages.push(candidate, decisions, trace);
+        scan.actions.add(matched);
+        scan.pages.push(candidate, decisions, trace, is_approved);
         self.publish_pages(scan, own_page).await?;
         Ok(true)
     }

@@ -1,7 +1,5 @@
 //! Handles a scan request: lists the shards, publishes an event for each and watches their progress.
 
-use std::time::Duration;
-
 use tracing::{info, warn};
 use trimtab_bus::Lease;
 use trimtab_events::{Body, Event, ScanRef, ScanReport, ScanRequest, ScanShard, Trigger, event_id};
@@ -13,9 +11,6 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
-
-/// The delay before a request is retried while another scan is running.
-const OTHER_SCAN_DELAY: Duration = Duration::from_secs(2);
 
 impl Scanner {
     /// Starts a scan or checks its progress. The request is deferred until the scan ends, so waiting blocks no worker.
@@ -30,12 +25,10 @@ impl Scanner {
         }
         let leader = self.scans.leader(&self.parts.target).await?;
         let other = |leader: &Leader| is_other_scan_running(leader, request.id, self.now_ms());
-        if leader.as_ref().is_some_and(other) {
-            // Retry soon: many short scans may be waiting.
-            let why = format!("another scan of {} is running", self.parts.target);
-            return self.defer_event(event, OTHER_SCAN_DELAY, why, publisher).await;
+        let leads = leader.as_ref().is_some_and(|leader| leader.scan.id == request.id && !leader.ended);
+        if leader.as_ref().is_some_and(other) || (!leads && self.yields_to_executors(event, request).await?) {
+            return self.wait_for_turn(event, request, publisher).await;
         }
-        let leads = leader.is_some_and(|leader| leader.scan.id == request.id && !leader.ended);
         let progress = self.scans.progress(request.id).await?;
         let checked = match progress.filter(|_| leads) {
             None => self.lead_scan(request, publisher).await,
@@ -81,6 +74,7 @@ impl Scanner {
         }
         let scan = ScanRef { id: request.id, fence: lease.fence };
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: now }).await?;
+        self.of_target().start_request(request).await?;
         let resumed = self.scans.advance(request.id, |progress| {
             let newer = progress.report.scan.fence < scan.fence;
             if newer {
@@ -97,6 +91,8 @@ impl Scanner {
         let count = u32::try_from(shards.len()).map_err(|e| Failure::new(Class::Bug, e))?;
         let report = ScanReport::begun(scan, &self.parts.target, &request.scope, now);
         let mut progress = Progress::begun(request.trigger, report, count);
+        let recent = self.while_leading(lease, scan, self.of_target().update_approvals(now)).await??;
+        progress.counts.approvals = recent.approved().map(|approved| (approved, 0)).collect();
         // Scans that trimtab starts by itself may name topics that were deleted since.
         if !(request.trigger.follows() || request.trigger == Trigger::Revisit) {
             progress

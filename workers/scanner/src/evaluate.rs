@@ -8,6 +8,7 @@ mod items;
 pub(crate) mod loads;
 
 use trimtab_events::internal::load::LoadEffects;
+use trimtab_events::internal::shares::{AffectedResources, ResourceCounts, ResourceShares};
 use trimtab_events::{
     Accounting, Candidate, Decision, LedgerCandidate, Proposed, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict,
 };
@@ -83,6 +84,7 @@ impl ScanPolicy {
 pub(crate) struct Summary {
     /// The user topics or subscribers that `max_share` refers to.
     pub(crate) user_topics: u64,
+    pub(crate) shares: ResourceShares,
     /// The latest modification time, by the target's clock.
     pub(crate) newest_ms: i64,
     /// A lower bound on how far the target's clock is behind.
@@ -104,6 +106,7 @@ pub(crate) struct Evaluator<'a> {
     sightings: Option<Sightings>,
     loads: Loads<'a>,
     summary: Summary,
+    affected: AffectedResources,
 }
 
 impl<'a> Evaluator<'a> {
@@ -115,7 +118,15 @@ impl<'a> Evaluator<'a> {
         sightings: Option<Sightings>,
     ) -> Evaluator<'a> {
         history.iter_mut().for_each(|history| history.complete &= !loads.is_partial());
-        Evaluator { loads, inventory, policy, history, sightings, summary: Summary::default() }
+        Evaluator {
+            loads,
+            inventory,
+            policy,
+            history,
+            sightings,
+            summary: Summary::default(),
+            affected: AffectedResources::default(),
+        }
     }
 
     /// Adds an item to the report. Returns a candidate with its decisions.
@@ -180,10 +191,13 @@ impl<'a> Evaluator<'a> {
     }
 
     fn count(&mut self, candidate: &Candidate, decisions: &[Decision], report: &mut ScanReport) {
-        let (user_topics, modified_ms) = match candidate {
+        let (scanned, modified_ms) = match candidate {
             Candidate::Ledger(topic) => {
                 decisions.iter().for_each(|decision| counts::count_topic(report, topic, decision));
-                (u64::from(topic.class == TopicClass::User), topic.seen.modified_ms)
+                (
+                    ResourceCounts { logs: u64::from(topic.class == TopicClass::User), subscribers: 0 },
+                    topic.seen.modified_ms,
+                )
             }
             Candidate::Subscriber(log) => {
                 decisions.iter().for_each(|decision| counts::count_subscriber(report, log, decision));
@@ -194,14 +208,18 @@ impl<'a> Evaluator<'a> {
             }
             Candidate::Orphan(ledger) => {
                 decisions.iter().for_each(|decision| counts::count_orphan(report, ledger, decision));
-                (0, ledger.seen.modified_ms)
+                (ResourceCounts::default(), ledger.seen.modified_ms)
             }
         };
         report.unknown += decisions.iter().filter_map(|decision| not_evaluated(&decision.reasons)).count() as u64;
         for LoadEffects { ledgers, bytes, .. } in decisions.iter().map(|decision| LoadEffects::of(&decision.reasons)) {
             self.summary.side_effects = self.summary.side_effects.and(Proposed { acts: 0, ledgers, bytes });
         }
-        self.summary.user_topics += user_topics;
+        self.summary.user_topics +=
+            if matches!(candidate, Candidate::Ledger(_)) { scanned.logs } else { scanned.subscribers };
+        self.summary.shares.scanned.merge(scanned);
+        decisions.iter().for_each(|decision| self.affected.add(&decision.subject, decision.verdict));
+        self.summary.shares.affected = self.affected.counts;
         self.summary.newest_ms = self.summary.newest_ms.max(modified_ms);
     }
 

@@ -2,5 +2,8 @@
 
 pub mod caveats;
 
+pub use crate::clean_up::delete_old_scans;
 pub use crate::ledger_causes::record_ledger_causes_with;
 pub use crate::plan::reader::{ReadError, read_plan};
+pub use crate::rescans::Rescans;
+pub use crate::scanner::{ScanSettings, with_settings};

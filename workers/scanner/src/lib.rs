@@ -5,11 +5,13 @@
 //!
 //! 1. [`triggers`] requests it: on a timer, on demand, for [`follow`] or for [`once`].
 //! 2. `worker.rs` takes the request, and later each shard, from the bus.
-//! 3. `coordinator.rs` lists the shards and publishes an event for each.
+//! 3. `waiting.rs` defers or merges the request. `coordinator.rs` lists the shards and publishes an event for each.
 //! 4. `shard.rs` leases one shard, has it read and merges its totals into the scan.
 //! 5. `candidates.rs` reads the shard's resources, and `evaluate.rs` applies the rules to each.
 //! 6. `pages.rs` collects those that need an action, and `publish.rs` sends them to the deciders.
-//! 7. `finish.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
+//! 7. `finish.rs` ends the scan after the last shard and stores the executors' gate. `review.rs` checks the safety
+//!    limits, with the list from `shard_actions.rs`.
+//! 8. `rescans.rs` repeats the scan after a confirmation, and `clean_up.rs` deletes its documents.
 //!
 //! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
 //! topics need another scan. [`plan`] uses `evaluate.rs` without a bus, and `ledger_causes.rs` serves the disk report.
@@ -18,6 +20,7 @@
 //! `internal` module is unsupported.
 
 mod candidates;
+mod clean_up;
 mod compat;
 mod coordinator;
 mod defer;
@@ -33,9 +36,13 @@ pub mod once;
 mod pages;
 pub mod plan;
 mod publish;
+mod rescans;
+mod review;
 mod scanner;
 mod shard;
+mod shard_actions;
 pub mod triggers;
+mod waiting;
 mod worker;
 
 pub use compat::record_ledger_causes;

@@ -11,6 +11,7 @@ use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::scans::{ScanRecord, TargetScans};
 use trimtab_state::scans::{Gate, Scans, Tally};
 
 #[allow(deprecated, reason = "released name")]
@@ -97,12 +98,16 @@ impl SingleRun {
     pub async fn run(&self, scope: Scope) -> Result<RunResult, Failure> {
         let scan = self.triggers.scan(scope, Trigger::Cli).await?;
         let Some(gate) = self.wait_for_end(scan).await? else { return Ok(RunResult::Interrupted) };
+        // The request may have been merged into another scan.
+        let scan = gate.scan.id;
         if let Some(why) = gate.closed() {
-            // The decisions stay in their queue. Wait only until the audit log has the scan's report.
-            self.wait_until_drained(&[Role::Scanner, Role::Audit]).await?;
+            // Unless executors discard the decisions, wait only until the audit log has the scan's report.
+            let record = self.poll_with_retries(|| ScanRecord::read(&self.scans, scan)).await?;
+            let drains = record.and_then(|record| record.review).is_some_and(|review| review.rescans);
+            self.wait_until_drained(if drains { &Role::ALL } else { &[Role::Scanner, Role::Audit] }).await?;
             return Ok(RunResult::Stopped { scan, why: why.to_owned() });
         }
-        self.wait_until_drained(&[Role::Scanner, Role::Decider, Role::Executor, Role::Audit]).await?;
+        self.wait_until_drained(&Role::ALL).await?;
         let tally = self.poll_with_retries(|| self.scans.tally(scan)).await?;
         Ok(RunResult::Through { scan, gate, tally })
     }
@@ -117,15 +122,19 @@ impl SingleRun {
                 return Ok(Some(gate));
             }
             let dead = self.poll_with_retries(|| async { Ok(self.bus.dead(1000).await?) }).await?;
+            let of_target = TargetScans { scans: &self.scans, target: self.triggers.target() };
+            let merged =
+                if dead.is_empty() { None } else { self.poll_with_retries(|| of_target.merged_into(scan)).await? };
+            let request = merged.unwrap_or(scan);
             // Only the request matters: a dead-lettered shard is republished.
-            if let Some(dead_letter) = dead.iter().find(|dead_letter| is_request_of(scan, dead_letter)) {
+            if let Some(dead_letter) = dead.iter().find(|dead_letter| is_request_of(request, dead_letter)) {
                 return Err(Failure::new(Class::Refused, format!("the scan failed: {}", dead_letter.why)));
             }
             tokio::select! {
-                            // The scan may have ended since the last poll, and its first actions may have run.
-            () = self.stop.cancelled() => return self.scans.gate(scan).await,
-                            () = tokio::time::sleep(POLL_INTERVAL) => {}
-                        }
+                // The scan may have ended since the last poll, and its first actions may have run.
+                () = self.stop.cancelled() => return self.scans.gate(scan).await,
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            }
         }
     }
 

@@ -48,11 +48,11 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    pub(crate) fn push(&mut self, candidate: Candidate, decisions: &[Decision], trace: Trace) {
+    pub(crate) fn push(&mut self, candidate: Candidate, decisions: &[Decision], trace: Trace, is_approved: bool) {
         let acts =
             decisions.iter().filter(|decision| decision.verdict.acts() && decision.verdict != Verdict::Mark).count()
                 as u64;
-        let entry = Entry { version: version_of(&candidate), bytes: candidate.about_bytes(), acts, trace };
+        let entry = Entry { version: version_of(&candidate), bytes: candidate.about_bytes(), acts, trace, is_approved };
         match candidate {
             Candidate::Ledger(topic) => self.ledgers.push((*topic, entry)),
             Candidate::Orphan(ledger) => self.orphans.push((*ledger, entry)),
@@ -71,6 +71,8 @@ pub(crate) struct Entry {
     /// The number of proposed actions, without marks.
     pub(crate) acts: u64,
     pub(crate) trace: Trace,
+    /// It has an approved action, and is published even beyond `max_acts`.
+    pub(crate) is_approved: bool,
 }
 
 /// A candidate's part of its page's event id.

@@ -115,6 +115,7 @@ impl Planning<'_> {
                 match read {
                     Ok((summary, held, freed)) => {
                         planned.report.shards += 1;
+                        notes.shares.get_or_insert_default().merge(summary.shares);
                         coverage.merge(&summary.coverage);
                         accounting.merge(&summary.accounting);
                         notes.warnings.extend(summary.warnings);
@@ -146,6 +147,9 @@ impl Planning<'_> {
         coverage.record_filters(&self.inventory.matched_filters(self.scope));
         notes.warnings.extend(coverage.warnings(&policy.effective, &planned.report));
         notes.user_resources = Some(planned.user_topics);
+        // Earlier releases refuse a plan with this field.
+        let (acts, is_survey) = (planned.report.proposed.acts, planned.report.survey.is_some());
+        notes.shares.take_if(|shares| acts == 0 || is_survey || shares.is_ratio_of(acts, planned.user_topics));
         notes.accounting = Some(accounting);
         notes.storage = self.inventory.has_bookies().then_some(storage);
         Ok((planned, notes, backlogs))

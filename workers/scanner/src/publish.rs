@@ -23,14 +23,17 @@ impl Scanner {
         Ok(())
     }
 
-    async fn publish_page<C>(&self, kind: &str, page: PendingPage<C>, scan: &mut ShardScan) -> Result<(), Failure>
+    async fn publish_page<C>(&self, kind: &str, mut page: PendingPage<C>, scan: &mut ShardScan) -> Result<(), Failure>
     where
         Body: From<Page<C>>,
     {
-        let (candidates, entries): (Vec<C>, Vec<Entry>) = page.into_iter().unzip();
-        if !self.reserve_actions(entries.iter().map(|entry| entry.acts).sum(), scan).await? {
+        if !self.reserve_actions(page.iter().map(|(_, entry)| entry.acts).sum(), scan).await? {
+            page.retain(|(_, entry)| entry.is_approved);
+        }
+        if page.is_empty() {
             return Ok(());
         }
+        let (candidates, entries): (Vec<C>, Vec<Entry>) = page.into_iter().unzip();
         let count = candidates.len() as u64;
         let scan_ref = scan.report.scan;
         // The id includes the scan, so that a later scan's page is not dropped as a duplicate. It also includes the

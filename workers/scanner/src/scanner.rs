@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use trimtab_bus::Store;
 use trimtab_events::{Body, Event, ScanRef};
 use trimtab_policy::Policy;
@@ -13,14 +14,19 @@ use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, source};
 use trimtab_state::activity::{Activity, ScanHistory};
 use trimtab_state::caps::Caps;
+use trimtab_state::internal::scans::{Approvals, TargetScans};
 use trimtab_state::scans::Scans;
 use trimtab_target_api::Inventory;
 use uuid::Uuid;
 
 use crate::due::DueIndex;
+use crate::waiting::Waiting;
 
 /// How long publishing shards may wait for capacity in the scanners' queue.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many actions beyond `max_acts` one confirmation can approve. The executors' queue has room for them.
+const LISTED_BEYOND_LIMIT: u64 = 5000;
 
 /// The dependencies and settings of a [`Scanner`].
 pub struct ScannerParts {
@@ -47,10 +53,37 @@ pub struct ScannerParts {
     pub metrics: Arc<Metrics>,
 }
 
+/// The settings that the released [`ScannerParts`] has no field for.
+#[derive(Default)]
+pub struct ScanSettings {
+    /// The number of the cluster among those that had this target name.
+    pub cluster: usize,
+    /// The interval between full scans.
+    pub every: Option<Duration>,
+    /// A scan follows each confirmation, so executors can discard the decisions of a stopped scan.
+    pub rescans: bool,
+}
+
+impl ScanSettings {
+    pub(crate) fn interval_ms(&self) -> Option<i64> {
+        self.every.map(|every| trimtab_bus::internal::signed(every.as_millis()))
+    }
+}
+
+/// Replaces the default settings.
+pub fn with_settings(scanner: Scanner, settings: ScanSettings) -> Scanner {
+    Scanner { settings, ..scanner }
+}
+
 /// The worker that coordinates scans and reads shards.
 pub struct Scanner {
     pub(crate) parts: ScannerParts,
     pub(crate) scans: Scans,
+    pub(crate) settings: ScanSettings,
+    pub(crate) approvals: Approvals,
+    pub(crate) waiting: Mutex<Waiting>,
+    pub(crate) scan_ended: Notify,
+    pub(crate) event_failed: Notify,
     pub(crate) due: DueIndex,
     source: String,
     /// The subscriber history and protections, cached for the current scan.
@@ -65,7 +98,29 @@ impl Scanner {
         let source = source("scanner", &parts.instance);
         let (operation_count, history) = (Mutex::new((Uuid::nil(), 0)), tokio::sync::Mutex::default());
         let due = DueIndex::new(parts.store.clone(), &parts.target);
-        Scanner { scans: Scans::new(parts.store.clone()), due, source, history, operation_count, parts }
+        let scans = Scans::new(parts.store.clone());
+        Scanner {
+            settings: ScanSettings { every: parts.follow, ..ScanSettings::default() },
+            approvals: Approvals::new(scans.clone()),
+            waiting: Mutex::default(),
+            scan_ended: Notify::new(),
+            event_failed: Notify::new(),
+            scans,
+            due,
+            source,
+            history,
+            operation_count,
+            parts,
+        }
+    }
+
+    pub(crate) fn of_target(&self) -> TargetScans<'_> {
+        TargetScans { scans: &self.scans, target: &self.parts.target }
+    }
+
+    /// The most actions that a stopped scan lists.
+    pub(crate) fn max_listed(&self) -> u64 {
+        self.parts.caps.max_acts.saturating_add(LISTED_BEYOND_LIMIT)
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

@@ -11,6 +11,7 @@ use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::activity::ScanHistory;
 use trimtab_state::caps::Caps;
 use trimtab_state::cluster::SHARD_TRIES;
+use trimtab_state::internal::scans::ActionLists;
 use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::scans::{MergeResult, Progress, SHARDS_PAGE, ShardResult};
 use trimtab_target_api::Class;
@@ -20,6 +21,7 @@ use crate::due::DueRecorder;
 use crate::evaluate::{PassError, Summary, loads};
 use crate::pages::Pages;
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
+use crate::shard_actions::ShardActions;
 
 enum ShardStart {
     Read(Box<ShardScan>),
@@ -48,6 +50,7 @@ pub(crate) struct ShardScan {
     pub(crate) full: bool,
     pub(crate) page: u32,
     pub(crate) pages: Pages,
+    pub(crate) actions: ShardActions,
     pub(crate) history: Arc<ScanHistory>,
     pub(crate) summary: Summary,
     /// The due times found in this shard.
@@ -135,6 +138,8 @@ impl Scanner {
         }
         self.begin_counting(id);
         let other_actions = progress.actions_excluding(request.index);
+        let mut approvals = self.approvals.load(progress.counts.approvals.keys().copied().collect()).await?;
+        approvals.retain(|list| list.record.cluster == self.settings.cluster);
         Ok(ShardStart::Read(Box::new(ShardScan {
             shard: request.shard.clone(),
             publisher: publisher.clone(),
@@ -147,6 +152,7 @@ impl Scanner {
             full: false,
             page: 0,
             pages: Pages::default(),
+            actions: ShardActions::new(approvals, self.max_listed().saturating_sub(progress.counts.listed)),
             history: self.load_history(request.scan).await?,
             summary: Summary::default(),
             due: None,
@@ -171,6 +177,8 @@ impl Scanner {
         if let Some(due) = scan.due.take() {
             due.finish().await?;
         }
+        ActionLists(&self.scans, id).write_shard(scan.index, &scan.actions.listed).await?;
+        scan.actions.counts.shares = scan.summary.shares;
         scan.report.operations = self.count_operations();
         let Summary { user_topics, newest_ms, behind_ms, .. } = scan.summary;
         let part = ShardResult { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
@@ -180,6 +188,7 @@ impl Scanner {
             progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
             let is_new = matches!(merged, MergeResult::In(_));
             if is_new {
+                progress.counts.merge(&scan.actions.counts);
                 progress.accounting.merge(&scan.summary.accounting);
                 progress.side_effects = progress.side_effects.and(scan.summary.side_effects);
             }
@@ -235,6 +244,7 @@ impl Scanner {
         scan.report.complete = false;
         scan.report.failed_shards.insert(scan.shard.clone(), why);
         scan.due = None;
+        scan.actions.clear();
         if self.parts.follow.is_some() {
             self.due.record_failure(&scan.shard, &scan.report.scope, self.now_ms()).await?;
         }

@@ -47,6 +47,11 @@ impl Worker for Scanner {
                 _ => Err(Failure::new(Class::Invalid, "a scanner accepts only scan requests and shards")),
             }
         }
+        .inspect(|handled| {
+            if matches!(handled, Err(Failure::Failed { class: Class::Transient, .. })) {
+                self.event_failed.notify_one();
+            }
+        })
         .boxed()
     }
 }

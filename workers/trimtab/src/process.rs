@@ -72,6 +72,8 @@ pub(crate) struct Process {
     pub(crate) exclusions: Vec<String>,
     /// Set by [`Process::select_cluster`].
     pub(crate) fingerprint: Vec<String>,
+    /// The cluster's number among those that had this target name. Set with the fingerprint.
+    pub(crate) cluster_number: usize,
 }
 
 impl Process {
@@ -113,6 +115,7 @@ impl Process {
             exit_when_idle: None,
             exclusions: Vec::new(),
             fingerprint: Vec::new(),
+            cluster_number: 0,
         }
     }
 
@@ -210,8 +213,8 @@ impl Process {
         let fingerprint = cluster::read_fingerprint(inventory).await?;
         self.guard.recognise(inventory, &fingerprint).await?;
         let store = self.backends.store.clone();
-        self.backends.store =
-            cluster::store_of(store, self.config.cluster(), inventory, &fingerprint, register).await?;
+        (self.backends.store, self.cluster_number) =
+            cluster::select_cluster(store, self.config.cluster(), inventory, &fingerprint, register).await?;
         self.scans = Scans::new(self.backends.store.clone());
         self.fingerprint = fingerprint;
         Ok(())

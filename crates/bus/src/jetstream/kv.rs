@@ -37,8 +37,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_ATTEMPTS: usize = 8;
 /// The TTL of a tombstone. Only `nats kv watch` clients need tombstones.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(3600);
-/// The TTL of a released lease's tombstone. The lease can be acquired before it expires.
-const RELEASED_LEASE_TTL: Duration = Duration::from_secs(1);
+/// The TTL of the tombstones of leases and scan documents, of which every scan leaves several.
+const BRIEF_TOMBSTONE_TTL: Duration = Duration::from_secs(1);
 /// Concurrent document reads of a listing.
 const CONCURRENT_READS: usize = 32;
 /// The most keys that a listing holds in memory at a time.
@@ -294,7 +294,8 @@ impl KvStore {
                 return Err(conflict(bucket, key));
             }
             let Some(sequence) = found else { return Ok(()) };
-            match self.write(bucket, key, tombstone_headers(TOMBSTONE_TTL), Bytes::new(), Some(sequence)).await? {
+            let ttl = if bucket == "scans" { BRIEF_TOMBSTONE_TTL } else { TOMBSTONE_TTL };
+            match self.write(bucket, key, tombstone_headers(ttl), Bytes::new(), Some(sequence)).await? {
                 Some(_) => return Ok(()),
                 None if expect == Expect::Anything => {}
                 None => return Err(conflict(bucket, key)),
@@ -430,7 +431,7 @@ impl Store for KvStore {
         Box::pin(async move {
             validate::key(LEASES, &lease.name)?;
             // A sequence mismatch means that the lease was lost, and its new holder keeps it.
-            self.write(LEASES, &lease.name, tombstone_headers(RELEASED_LEASE_TTL), Bytes::new(), Some(lease.revision))
+            self.write(LEASES, &lease.name, tombstone_headers(BRIEF_TOMBSTONE_TTL), Bytes::new(), Some(lease.revision))
                 .await
                 .map(drop)
         })

@@ -10,6 +10,9 @@ use super::guard::Guard;
 use super::scan_protections::ScanProtections;
 use crate::activity::{MARKS, OWN, PAGES, PROTECTED};
 
+/// The keys below `last/` that commands read without knowing the cluster.
+const OF_ALL_CLUSTERS: [&str; 4] = ["warnings/", "recent/", "record/", "actions/"];
+
 struct StoreView {
     store: Arc<dyn Store>,
     /// Added to the keys that belong to one cluster. May be empty.
@@ -36,8 +39,8 @@ impl StoreView {
         match (bucket, key.strip_prefix("last/")) {
             (OWN, _) if key.starts_with(crate::internal::wakes::KEY_PREFIX) => key.to_owned(),
             (PAGES | MARKS | OWN | crate::sightings::BUCKET, _) => format!("{}{key}", self.prefix),
-            // NATS permissions go by the first segment. `scan --wait` reads warnings without knowing the cluster.
-            (crate::scans::BUCKET, Some(rest)) if !rest.starts_with("warnings/") => {
+            // NATS permissions go by the first segment.
+            (crate::scans::BUCKET, Some(rest)) if !OF_ALL_CLUSTERS.iter().any(|part| rest.starts_with(part)) => {
                 format!("last/{}{rest}", self.prefix)
             }
             _ => key.to_owned(),

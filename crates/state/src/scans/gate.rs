@@ -2,14 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 use trimtab_bus::Expect;
-use trimtab_events::{Proposed, ScanRef, ScanReport, Scope, key_of};
+use trimtab_events::{Proposed, ScanRef, ScanReport, Scope};
 use trimtab_policy::mutant;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
+use super::confirmation::announce;
+use super::recent::TargetScans;
+use super::record::{ScanRecord, scope_key};
 use super::{BUCKET, Scans, decode};
 use crate::documents::{Listing, put, put_if};
+
+/// The NATS permissions of existing deployments let scanners write below `last/`.
+pub(super) const EXCLUSIONS: &str = "last/exclusions/";
 
 /// Decides whether the decisions of a finished scan may be executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +36,11 @@ impl Gate {
     /// Why the decisions must not be executed, or `None` if they may.
     pub fn closed(&self) -> Option<&str> {
         self.stopped.as_deref().filter(|_| self.confirmed_by.is_none())
+    }
+
+    /// A plan holds no lease.
+    pub(super) fn is_of_plan(&self) -> bool {
+        self.scan.fence == 0
     }
 }
 
@@ -79,7 +90,9 @@ impl Scans {
         let mut listing = Listing::new(self.store.as_ref(), BUCKET, "gate/", 256);
         listing.after = Some(gate_key(uuid::Builder::from_unix_timestamp_millis(ms, &[0; 10]).into_uuid()));
         while let Some(document) = listing.next().await? {
-            newest.push_back(decode(&document)?);
+            let gate: Gate = decode(&document)?;
+            // A merged request has a copy of its scan's gate.
+            newest.extend((document.key == gate_key(gate.scan.id)).then_some(gate));
             if newest.len() > limit {
                 newest.pop_front();
             }
@@ -98,11 +111,16 @@ impl Scans {
         Ok(())
     }
 
-    /// Closes a gate. No further action of the scan starts until a user confirms it.
+    /// Closes a gate. No further action of the scan starts until a user confirms it. Also withdraws the
+    /// approvals that its actions rely on.
     ///
     /// # Errors
     /// If the store fails or there is no such gate.
     pub async fn stop(&self, scan: Uuid, why: &str) -> Result<Gate, Failure> {
+        for approved in self.approvals_used_by(scan).await? {
+            let withdraw = |stored: Option<Gate>| Ok((stored.map(|gate| Gate { confirmed_by: None, ..gate }), ()));
+            self.compare_and_set(&gate_key(approved), withdraw).await?;
+        }
         let apply = |stored: Option<Gate>| {
             let mut gate = stored.ok_or_else(|| no_gate(scan))?;
             (gate.stopped, gate.confirmed_by) = (Some(why.to_owned()), None);
@@ -128,18 +146,38 @@ impl Scans {
             gate.confirmed_by = Some(by.to_owned());
             Ok((Some(gate.clone()), gate))
         };
-        self.compare_and_set(&gate_key(scan), apply).await
+        let gate = self.compare_and_set(&gate_key(scan), apply).await?;
+        // Resuming a scan that had only approved actions restores their approvals.
+        if ScanRecord::read(self, scan).await?.is_some_and(|record| !record.needs_confirmation()) {
+            for approved in self.approvals_used_by(scan).await? {
+                let restore = |stored: Option<Gate>| {
+                    let closed = stored.filter(|gate| gate.closed().is_some());
+                    Ok((closed.map(|gate| Gate { confirmed_by: Some(by.to_owned()), ..gate }), ()))
+                };
+                self.compare_and_set(&gate_key(approved), restore).await?;
+            }
+        }
+        announce(self, scan).await?;
+        Ok(gate)
     }
 
-    /// Whether the last scan is stopped and unconfirmed. With `follows`, the last full scan counts too, because it
-    /// blocks all incremental scans while it is stopped.
+    async fn approvals_used_by(&self, scan: Uuid) -> Result<Vec<Uuid>, Failure> {
+        let approvals = ScanRecord::read(self, scan).await?.into_iter().flat_map(|record| record.approvals);
+        Ok(approvals.filter(|(_, covered)| *covered > 0).map(|(approved, _)| approved).collect())
+    }
+
+    /// Whether a scan of the target waits for a confirmation. With `follows`, the last full scan of an earlier release
+    /// counts too.
     ///
     /// # Errors
     /// If the store fails.
     pub async fn stopped(&self, target: &str, follows: bool) -> Result<bool, Failure> {
         let last = self.leader(target).await?.map(|leader| leader.scan.id);
         let baseline = if follows { self.baseline(target).await?.map(|baseline| baseline.scan) } else { None };
-        for scan in [last, baseline].into_iter().flatten() {
+        let recent = TargetScans { scans: self, target }.recent().await?;
+        let baseline = baseline.filter(|scan| recent.get(*scan).is_none());
+        let stopped: Vec<Uuid> = recent.waiting().map(|scan| scan.id).chain(last).chain(baseline).collect();
+        for scan in stopped {
             if self.gate(scan).await?.is_some_and(|gate| gate.closed().is_some()) {
                 return Ok(true);
             }
@@ -176,16 +214,14 @@ fn no_gate(scan: Uuid) -> Failure {
     Failure::new(Class::Invalid, format!("scan {scan} is unknown or has not finished; check the scan id and the store"))
 }
 
-fn gate_key(scan: Uuid) -> String {
+pub(super) fn gate_key(scan: Uuid) -> String {
     format!("gate/{scan}")
 }
 
 fn exclusions_key(scan: Uuid) -> String {
-    // The NATS permissions of existing deployments let scanners write below `last/`.
-    format!("last/exclusions/{scan}")
+    format!("{EXCLUSIONS}{scan}")
 }
 
-fn last_key(target: &str, scope: &Scope) -> String {
-    let scope = serde_json::to_string(scope).unwrap_or_default();
-    format!("last/{}", key_of(target, &scope))
+pub(super) fn last_key(target: &str, scope: &Scope) -> String {
+    format!("last/{}", scope_key(target, scope))
 }

@@ -75,6 +75,7 @@ impl Scans {
     /// # Errors
     /// If the store fails, or the leader changes concurrently.
     pub async fn abandon(&self, target: &str) -> Result<Option<Uuid>, Failure> {
+        self.store.delete(BUCKET, &super::requests::requests_key(target), Expect::Anything).await?;
         let key = leader_key(target);
         let Some((leader, revision)) = self.get::<Leader>(&key).await? else { return Ok(None) };
         if leader.ended {

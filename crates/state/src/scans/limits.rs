@@ -1,12 +1,12 @@
 //! Checks a finished scan against the safety limits. Each check returns why the scan must be stopped, or `None`.
 
 use trimtab_bus::internal::signed;
+use trimtab_events::internal::shares::ResourceShares;
 use trimtab_events::internal::v1::ScanStop;
 use trimtab_events::{Proposed, ScanReport};
 use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, PULSAR, Profile, Storage};
 use trimtab_runtime::values::show_bytes;
 
-use super::Baseline;
 use crate::caps::Caps;
 
 /// Checks `max_clock_skew`, since every age depends on the target's clock.
@@ -41,7 +41,8 @@ pub fn check_shrink(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) 
         let logs = Nouns::of(report).logs;
         format!(
             "the number of {logs} fell from {last} to {} since the previous scan, by {}, more than the limit of {} \
-             (max_shrink); the listing may be incomplete; if the {logs} were really deleted, use --max-shrink {} once",
+             (max_shrink); the listing may be incomplete; if the {logs} were really deleted, confirm the scan, or \
+             use --max-shrink {} once with `trimtab run`",
             report.topics,
             above_limit(percent(shrink), &percent(caps.max_shrink)),
             percent(caps.max_shrink),
@@ -60,25 +61,38 @@ pub fn check_ledger_ids<'a>(problems: impl IntoIterator<Item = &'a String>) -> O
 /// `user_topics` is the number of user resources that `max_share` refers to, and `last_topics` is the topic count of
 /// the previous scan of the same scope.
 pub fn check_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64>, caps: &Caps) -> Option<String> {
-    let proposed = report.proposed;
-    if let Some(why) =
-        check_ledger_ids(report.failed_shards.values()).or_else(|| check_shrink(report, last_topics, caps))
-    {
-        return Some(why);
-    }
-    if let Some(excess) = check_totals(proposed, caps) {
+    check_ledger_ids(report.failed_shards.values())
+        .or_else(|| check_shrink(report, last_topics, caps))
+        .or_else(|| check_volume(report, Resources { total: user_topics, by_kind: None }, caps))
+}
+
+/// The user resources that `max_share` refers to.
+#[derive(Debug, Clone, Copy)]
+pub struct Resources {
+    /// Compared with the number of actions if there is nothing better.
+    pub total: u64,
+    /// Absent in the plans and scans of earlier releases.
+    pub by_kind: Option<ResourceShares>,
+}
+
+/// Checks `max_acts`, `max_bytes` and `max_share`.
+pub fn check_volume(report: &ScanReport, resources: Resources, caps: &Caps) -> Option<String> {
+    if let Some(excess) = check_totals(report.proposed, caps) {
         return Some(format!("{excess}; review the plan, then raise the limit"));
     }
-    let (shares, total) = Shares::of(report, user_topics);
+    let shares = Shares::of(report, resources);
     (report.scope.topic.is_none() && shares.largest() > caps.max_share).then(|| {
-        let (excess, limit) = (shares.describe(report, total, caps), sufficient_limit(shares.largest()));
-        format!("{excess}; review the plan, then use --max-share {limit}")
+        format!(
+            "{}; review the plan, then use --max-share {}",
+            shares.describe(caps),
+            sufficient_limit(shares.largest())
+        )
     })
 }
 
 /// `caps`, with `max_acts`, `max_bytes` and `max_share` raised as far as the scan needs.
-pub fn sufficient_caps(report: &ScanReport, user_topics: u64, caps: &Caps) -> Caps {
-    let share = Shares::of(report, user_topics).0.largest();
+pub fn sufficient_caps(report: &ScanReport, resources: Resources, caps: &Caps) -> Caps {
+    let share = Shares::of(report, resources).largest();
     let exceeds_share = report.scope.topic.is_none() && share > caps.max_share;
     Caps {
         max_acts: caps.max_acts.max(report.proposed.acts),
@@ -88,31 +102,14 @@ pub fn sufficient_caps(report: &ScanReport, user_topics: u64, caps: &Caps) -> Ca
     }
 }
 
-/// Checks an incremental scan, together with the `others` since the last full scan, against that scan's totals.
-pub(super) fn check_incremental_caps(
-    report: &ScanReport,
-    baseline: &Baseline,
-    others: Proposed,
-    caps: &Caps,
-) -> Option<String> {
-    if baseline.scan.is_nil() {
-        let why = "there is no full scan to check the safety limits against; the next full scan will find the same \
-                   candidates";
-        return Some(why.to_owned());
-    }
-    let all = others.and(report.proposed);
-    // If the full scan found nothing, any action affects 100 %.
-    let resources = share(all.acts, baseline.user_topics.max(1));
-    let shares = Shares { resources, bytes: byte_share(all.bytes, baseline.bytes) };
-    let excess = check_totals(all, caps)
-        .or_else(|| (shares.largest() > caps.max_share).then(|| shares.describe(report, baseline.user_topics, caps)))?;
-    Some(format!(
-        "counting all incremental scans since the last full scan, {excess}; the next full scan resets the count"
-    ))
+/// Checks `max_share`, whatever the scope.
+pub(super) fn check_share(report: &ScanReport, resources: Resources, caps: &Caps) -> Option<String> {
+    let shares = Shares::of(report, resources);
+    (shares.largest() > caps.max_share).then(|| shares.describe(caps))
 }
 
 /// Checks `max_acts` and `max_bytes`.
-fn check_totals(proposed: Proposed, caps: &Caps) -> Option<String> {
+pub(super) fn check_totals(proposed: Proposed, caps: &Caps) -> Option<String> {
     if proposed.acts > caps.max_acts {
         let actions = if proposed.acts == 1 { "action is" } else { "actions are" };
         return Some(format!(
@@ -135,24 +132,42 @@ fn above_limit(amount: String, limit: &str) -> String {
 
 /// The fractions of the scanned resources and bytes that the proposed actions affect.
 struct Shares {
+    /// Of the kind of resource that is affected most.
     resources: f64,
+    total: u64,
+    noun: String,
     /// `None` if the total is unknown, which counts as 100 %.
     bytes: Option<f64>,
 }
 
 impl Shares {
-    /// The shares of a full scan, and its number of resources.
-    fn of(report: &ScanReport, user_topics: u64) -> (Shares, u64) {
-        let (proposed, total) = (report.proposed, report.survey.as_ref().map_or(user_topics, |survey| survey.ledgers));
-        (Shares { resources: share(proposed.acts, total), bytes: byte_share(proposed.bytes, report.bytes) }, total)
+    fn of(report: &ScanReport, resources: Resources) -> Shares {
+        let (nouns, acts) = (Nouns::of(report), report.proposed.acts);
+        let (affected, total, noun) = match (&report.survey, resources.by_kind) {
+            (Some(survey), _) => (acts, survey.ledgers, nouns.resources),
+            (None, None) => (acts, resources.total, nouns.resources),
+            (None, Some(ResourceShares { affected, scanned })) => {
+                if share(affected.subscribers, scanned.subscribers) > share(affected.logs, scanned.logs) {
+                    (affected.subscribers, scanned.subscribers, nouns.subscribers)
+                } else {
+                    (affected.logs, scanned.logs, format!("user {}", nouns.logs))
+                }
+            }
+        };
+        Shares {
+            resources: share(affected, total),
+            total,
+            noun,
+            bytes: byte_share(report.proposed.bytes, report.bytes),
+        }
     }
 
     fn largest(&self) -> f64 {
         self.resources.max(self.bytes.unwrap_or(1.0))
     }
 
-    /// Describes the larger share as exceeding `max_share`. `total` is the number of resources.
-    fn describe(&self, report: &ScanReport, total: u64, caps: &Caps) -> String {
+    /// Describes the larger share as exceeding `max_share`.
+    fn describe(&self, caps: &Caps) -> String {
         let limit = percent(caps.max_share);
         let Some(bytes) = self.bytes else {
             return format!(
@@ -163,7 +178,7 @@ impl Shares {
         let effect = if bytes >= self.resources {
             format!("delete {share} of the scanned bytes")
         } else {
-            format!("affect {share} of the {} ({total} scanned)", Nouns::of(report).resources)
+            format!("affect {share} of the {} ({} scanned)", self.noun, self.total)
         };
         format!("the actions would {effect}, more than the limit of {limit} (max_share)")
     }
@@ -175,6 +190,7 @@ struct Nouns {
     logs: String,
     /// What `max_share` counts.
     resources: String,
+    subscribers: String,
 }
 
 impl Nouns {
@@ -188,7 +204,9 @@ impl Nouns {
             Some(Profile { log, subscriber, .. }) => (format!("{log}s"), format!("{subscriber}s")),
             None => ("topics or streams".to_owned(), "user topics, subscribers or consumers".to_owned()),
         };
-        Nouns { logs, resources }
+        let subscribers =
+            system.map_or("subscribers or consumers".to_owned(), |system| format!("{}s", system.subscriber));
+        Nouns { logs, resources, subscribers }
     }
 }
 

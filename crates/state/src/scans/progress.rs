@@ -55,6 +55,10 @@ pub struct Progress {
     #[doc(hidden)]
     #[serde(default)]
     pub side_effects: trimtab_events::Proposed,
+    /// Unsupported outside trimtab.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub counts: super::record::ActionCounts,
     /// Kept apart from the report's failed shards, which are limited in number and length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stop: Option<ScanStop>,
@@ -147,6 +151,7 @@ impl Progress {
             coverage: None,
             accounting: Accounting::default(),
             stop: None,
+            counts: Default::default(),
             side_effects: Default::default(),
             done: BitSet::default(),
             in_flight: BTreeMap::new(),

@@ -54,6 +54,26 @@ struct TallyPart {
     /// Absent if an earlier release wrote the part.
     #[serde(default)]
     storage: Option<StorageTotals>,
+    #[serde(default)]
+    last_ms: i64,
+    #[serde(default)]
+    unsuccessful: u64,
+    /// The first such subject in order of name, with the cause. The first of all is thus kept in every scan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    example: Option<(String, String)>,
+}
+
+/// What shows whether the work of a scan is done.
+#[derive(Default)]
+pub(crate) struct Results {
+    /// The outcomes, with those of marks.
+    pub(crate) decisions: u64,
+    /// When the last one ended.
+    pub(crate) last_ms: i64,
+    /// The actions that failed or were skipped, unless their resource is gone or protected.
+    pub(crate) unsuccessful: u64,
+    /// Some of their subjects, with the causes.
+    pub(crate) examples: BTreeMap<String, String>,
 }
 
 /// An outcome that waits to be counted.
@@ -74,6 +94,7 @@ impl TallyPart {
         self.storage = Some(storage);
         let tally = &mut self.tally;
         let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
+        self.last_ms = self.last_ms.max(outcome.ended_ms);
         // A mark is not one of the proposed actions.
         if outcome.verdict != Verdict::Mark {
             *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
@@ -85,6 +106,14 @@ impl TallyPart {
         }
         if outcome.status == Status::Skipped {
             *self.skipped.entry(code.to_owned()).or_default() += 1;
+        }
+        if matches!(outcome.status, Status::Skipped | Status::Failed)
+            && !matches!(code, "gone" | trimtab_policy::PROTECTED)
+        {
+            self.unsuccessful += 1;
+            let why = outcome.explanations().next().map_or("", |reason| &reason.says);
+            let example = (outcome.subject.clone(), format!("{} ({code}): {why}", outcome.status.name()));
+            self.example = self.example.take().into_iter().chain([example]).min();
         }
         if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
             let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
@@ -136,6 +165,18 @@ impl Scans {
             all.problems.extend(tally.problems);
         }
         all.problems.truncate(TALLY_PROBLEMS);
+        Ok(all)
+    }
+
+    pub(crate) async fn results(&self, scan: Uuid) -> Result<Results, Failure> {
+        let mut all = Results::default();
+        for document in self.store.list(BUCKET, &tally_prefix(scan), None, 1000).await? {
+            let part: TallyPart = decode(&document)?;
+            all.decisions += part.counted.len() as u64;
+            all.last_ms = all.last_ms.max(part.last_ms);
+            all.unsuccessful += part.unsuccessful;
+            all.examples.extend(part.example);
+        }
         Ok(all)
     }
 

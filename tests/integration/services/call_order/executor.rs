@@ -148,6 +148,23 @@ async fn action_requires_an_open_gate_with_a_current_fencing_token() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn running_scan_does_not_hold_back_earlier_decisions() {
+    // Without a gate, the decision's scan was abandoned, and the decision must make room for a newer one.
+    for (has_gate, action) in [(true, ACTION), (false, &[])] {
+        let f = Fixture::new();
+        if has_gate {
+            f.scans.approve(&open_gate(SCAN.fence)).await.unwrap();
+        }
+        let scan = trimtab_events::ScanRef { id: uuid::Uuid::max(), fence: SCAN.fence + 1 };
+        f.scans.lead(f.name, &trimtab_state::scans::Leader { scan, ended: false, at_ms: i64::MAX }).await.unwrap();
+        f.out.emit(&f.signed(trim())).await.unwrap();
+        f.calls.take();
+        // The last write records the overlap.
+        assert_eq!(f.drain(f.executor()).await, [action, OUTCOME, &["ack", "put budget"]].concat());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn decision_is_acknowledged_after_its_outcome_is_published() {
     let f = Fixture::new();
     f.scan(Trigger::Cli).await;

@@ -18,13 +18,24 @@ const READ: &[&str] = &[
     "put progress",
     "publish candidate.ledger",
     "renew shard",
+    "put shards",
     "put progress",
     "release shard",
 ];
-/// The first `put last` stores the summary, and the second the topic count.
-const FINISH: &[&str] =
-    &["acquire scan", "put leader", "put last", "publish scan.report", "put last", "put gate", "put leader"];
-const CLEAN_UP: &[&str] = &["delete progress", "delete shards", "release scan"];
+/// `put last` stores the allowance, the record, the recent scans, the summary and the topic count.
+const FINISH: &[&str] = &[
+    "acquire scan",
+    "put leader",
+    "put last",
+    "put last",
+    "put last",
+    "put last",
+    "publish scan.report",
+    "put last",
+    "put gate",
+    "put leader",
+];
+const CLEAN_UP: &[&str] = &["delete progress", "delete shards", "delete shards", "release scan"];
 
 const SCAN_LEASE: &str = "scan.mock";
 

@@ -2,14 +2,23 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
+use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::scans::{ListedAction, ScanRecord};
 
 use super::{Caller, FlashQuery, PageResult, count, format_bytes, format_time, signed, tag, timeline_url, totals};
 use crate::Console;
 use crate::access::User;
 use crate::views::ScanView;
 
+/// The most actions that the page shows for one scan.
+const MAX_ACTIONS: usize = 200;
+
 pub(crate) async fn limits(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
     let limits = console.limits().await?;
+    let mut cards = Vec::new();
+    for scan in &limits.scans {
+        cards.push(scan_card(&console, &user, scan, read_actions(&console, scan).await?.as_deref()));
+    }
     let body = html! {
         h1 { "Safety limits" }
         section class="card" {
@@ -23,12 +32,36 @@ pub(crate) async fn limits(Caller(console, user): Caller, Query(query): Query<Fl
             }
         }
         @if limits.scans.is_empty() { p class="card" { "No recent scan has proposed an action." } }
-        @for scan in &limits.scans { (scan_card(&console, &user, scan)) }
+        @for card in cards { (card) }
     };
     Ok(console.site.page(Some(&user), "/limits", "Limits", query.done.as_deref(), body))
 }
 
-fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
+/// The actions that confirming a stopped scan approves, if it has a list.
+async fn read_actions(console: &Console, scan: &ScanView) -> Result<Option<Vec<ListedAction>>, Failure> {
+    let scans = &console.parts.scans;
+    let record = if scan.state == "stopped" { ScanRecord::read(scans, scan.id).await? } else { None };
+    let Some(record) = record.filter(ScanRecord::needs_confirmation) else { return Ok(None) };
+    record.actions(scans).await
+}
+
+fn action_list(scan: &str, actions: &[ListedAction]) -> Markup {
+    html! {
+        details {
+            summary { "Confirming approves " (count(actions.len() as u64, "action")) }
+            ul {
+                @for action in actions.iter().take(MAX_ACTIONS) {
+                    li { (tag(action.verdict.name())) " " code { (action.subject) } " " (action.extent()) }
+                }
+            }
+            @if actions.len() > MAX_ACTIONS {
+                p { "These are the first " (MAX_ACTIONS) ". " code { "trimtab confirm " (scan) " --list" } " shows all." }
+            }
+        }
+    }
+}
+
+fn scan_card(console: &Console, user: &User, scan: &ScanView, actions: Option<&[ListedAction]>) -> Markup {
     let base = console.base();
     let (id, terms) = (scan.id.to_string(), console.terms);
     let (acts, ledgers, freed) = totals(scan.proposed);
@@ -50,6 +83,7 @@ fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
                     @match (scan.state.as_str(), scan.plan) {
                         ("stopped", _) => {}
                         (_, true) => "Approved despite a safety limit: ",
+                        _ if scan.by.is_none() => "Stopped, and obsolete after a later scan: ",
                         (_, false) => "Confirmed after it was stopped: ",
                     }
                     (why)
@@ -73,8 +107,10 @@ fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
                 }
                 @if scan.incomplete { dt { "Incomplete" } dd { "some metadata could not be read" } }
             }
+            @if let Some(actions) = actions { (action_list(&id, actions)) }
             div class="row" {
                 @if scan.state == "stopped" {
+                    @let acts = actions.map_or(acts, |actions| actions.len() as u64);
                     @let question = format!("Execute {} of this stopped scan?", count(acts, "action"));
                     @let fields = [("id", id.as_str()), ("why", scan.stopped.as_deref().unwrap_or_default())];
                     (console.button(user, "/scans/confirm", &fields, "Confirm and execute", Some(&question)))

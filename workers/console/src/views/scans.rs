@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_events::Proposed;
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::scans::{RecentScans, ScanState, TargetScans};
 use trimtab_state::scans::Gate;
 use uuid::Uuid;
 
@@ -85,7 +86,19 @@ impl Console {
     async fn gates(&self) -> Result<Vec<Gate>, Failure> {
         let limit = if self.filter.is_some() { usize::MAX } else { MAX_SCANS };
         let gates = self.parts.scans.gates(self.parts.clock.now_ms() - MAX_SCAN_AGE_MS, limit).await?;
-        self.keep_own_gates(gates).await
+        let mut gates = self.keep_own_gates(gates).await?;
+        // A stopped scan stays visible however many follow it.
+        let waiting: Vec<Uuid> = self.recent_scans().await?.waiting().rev().map(|scan| scan.id).collect();
+        for scan in waiting {
+            if gates.iter().all(|gate| gate.scan.id != scan) {
+                gates.extend(self.parts.scans.gate(scan).await?);
+            }
+        }
+        Ok(gates)
+    }
+
+    async fn recent_scans(&self) -> Result<RecentScans, Failure> {
+        TargetScans { scans: &self.parts.scans, target: &self.parts.target }.recent().await
     }
 
     /// The gate of a scan or plan, unless it belongs to another target.
@@ -102,12 +115,13 @@ impl Console {
         let baseline = self.parts.scans.baseline(&filter.target).await?.map(|baseline| baseline.scan);
         // A very recent approval is not indexed yet.
         let approved = self.approved(1).await?.pop().map(|approved| approved.plan);
-        let records = self.audit_index.clone();
+        let (records, recent) = (self.audit_index.clone(), self.recent_scans().await?);
         self.blocking(move || {
             let mut own = Vec::new();
             for gate in gates {
                 let id = gate.scan.id;
                 if [leader, baseline, approved].contains(&Some(id))
+                    || recent.get(id).is_some()
                     || records.has_scan(&filter.target, &id.to_string())?
                 {
                     own.push(gate);
@@ -159,7 +173,10 @@ impl Console {
             futures::future::try_join(self.parts.scans.budget(id), self.parts.scans.tally(id)).await?;
         let plan = approved.iter().find(|approved| approved.plan == id);
         let ended = plan.map_or(tally.outcomes() >= gate.proposed.acts, |plan| plan.ended);
+        let is_obsolete = gate.stopped.is_some()
+            && self.recent_scans().await?.get(id).is_some_and(|scan| scan.state == ScanState::Obsolete);
         let state = match (gate.closed(), &gate.stopped, &gate.confirmed_by) {
+            _ if is_obsolete => "finished",
             (Some(_), ..) => "stopped",
             _ if ended => "finished",
             (_, Some(_), Some(_)) if plan.is_none() => "confirmed",

@@ -1,5 +1,6 @@
 //! The totals of a scan or plan, which the safety limits are checked against.
 
+use trimtab_events::internal::shares::ResourceCounts;
 use trimtab_events::{
     Decision, ImpliedReader, LastLedger, LedgerCandidate, LedgerInfo, Log, OrphanCandidate, ScanReport, StreamOwner,
     SubscriberCandidate, SubscriberClass, SurveyReport, Verdict, split_subscriber,
@@ -29,16 +30,17 @@ pub(super) fn count_topic(report: &mut ScanReport, topic: &LedgerCandidate, deci
     }
 }
 
-/// Adds a log to a report, unless the log is also counted as a topic candidate. Returns its number of user subscribers.
-pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u64 {
-    let Some(bytes) = log.standalone_bytes() else { return 0 };
+/// Adds a log to a report, unless the log is also counted as a topic candidate. Returns its user resources.
+pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> ResourceCounts {
+    let Some(bytes) = log.standalone_bytes() else { return ResourceCounts::default() };
     report.topics += 1;
     // Buckets and trimtab's own streams must not dilute `max_share`.
     if matches!(&log.log, Log::JetStream(stream) if stream.owner != StreamOwner::User) {
-        return 0;
+        return ResourceCounts::default();
     }
     report.bytes = report.bytes.saturating_add(bytes);
-    log.subscribers.iter().filter(|subscriber| subscriber.class == SubscriberClass::User).count() as u64
+    let users = log.subscribers.iter().filter(|subscriber| subscriber.class == SubscriberClass::User);
+    ResourceCounts { logs: 1, subscribers: users.count() as u64 }
 }
 
 /// Adds a decision about a subscriber, or about its whole stream, to a report. A mark does not change the target, so it

@@ -2,7 +2,8 @@
 
 use trimtab_events::{Plan, PlanNotes, Proposed, ScanRef, ScanReport};
 use trimtab_state::caps::Caps;
-use trimtab_state::scans::{check_caps, check_ledger_ids};
+use trimtab_state::internal::scans::{Resources, check_volume};
+use trimtab_state::scans::check_ledger_ids;
 
 /// The safety limit that `proposed` exceeds, if any. `proposed` may be the whole plan or a part of it.
 pub fn stopped(plan: &Plan, proposed: Proposed, scan: ScanRef, caps: &Caps) -> Option<String> {
@@ -32,6 +33,12 @@ pub fn exceeded_limit(
     } else {
         totals.topics
     };
-    check_ledger_ids(&plan.problems)
-        .or_else(|| check_caps(&report, notes.user_resources.unwrap_or(resources), None, caps))
+    // A part of the plan affects at most one resource for each of its actions.
+    let by_kind = notes.shares.map(|mut shares| {
+        shares.affected.logs = shares.affected.logs.min(proposed.acts);
+        shares.affected.subscribers = shares.affected.subscribers.min(proposed.acts);
+        shares
+    });
+    let resources = Resources { total: notes.user_resources.unwrap_or(resources), by_kind };
+    check_ledger_ids(&plan.problems).or_else(|| check_volume(&report, resources, caps))
 }

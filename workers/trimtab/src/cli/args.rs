@@ -12,6 +12,7 @@ mod source;
 mod audit;
 mod bookie_http;
 mod config;
+mod confirm_list;
 mod control;
 mod disk;
 mod disk_compact;
@@ -37,6 +38,7 @@ pub(crate) use audit::{
 pub(crate) use bookie_http::BookieHttpArgs;
 pub(crate) use bus::BusArgs;
 pub(crate) use config::{ConfigArgs, ConfigCommand, InitArgs};
+pub(crate) use confirm_list::ConfirmListArgs;
 pub(crate) use control::{ConfirmArgs, ProtectArgs, ScanArgs, UndoArgs};
 pub(crate) use disk::{BookieFiles, DiskArgs, DiskCommand};
 pub(crate) use disk_compact::CompactArgs;
@@ -84,6 +86,9 @@ impl FullArgs {
             let command = FullCommand::ProtectStore(Box::new(args), flags);
             return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
         }
+        if let Some(command) = ConfirmListArgs::read(matches)?.map(Box::new).map(FullCommand::ConfirmList) {
+            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
+        }
         let Some(command) = ArchiveCommand::read(matches)? else { return FullArgs::from_arg_matches(matches) };
         Ok(FullArgs { global: Global::from_arg_matches(matches)?, command: FullCommand::AuditArchive(command) })
     }
@@ -98,6 +103,8 @@ pub(crate) enum FullCommand {
     AuditArchive(ArchiveCommand),
     #[command(skip)]
     ProtectStore(Box<ProtectArgs>, ProtectStoreArgs),
+    #[command(skip)]
+    ConfirmList(Box<ConfirmListArgs>),
     /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
     Disk(Box<DiskArgs>),
     /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
@@ -123,7 +130,10 @@ impl FullCommand {
         match self {
             FullCommand::Released(command) => command.role(),
             FullCommand::AuditArchive(_) => "audit",
-            FullCommand::Disk(_) | FullCommand::Status(_) | FullCommand::ProtectStore(..) => "cli",
+            FullCommand::Disk(_)
+            | FullCommand::Status(_)
+            | FullCommand::ProtectStore(..)
+            | FullCommand::ConfirmList(_) => "cli",
         }
     }
 }
@@ -131,7 +141,8 @@ impl FullCommand {
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
     let root = FullArgs::command().mut_subcommand("audit", ArchiveCommand::extend);
-    let root = root.mut_subcommand("protect", ProtectStoreArgs::extend);
+    let root =
+        root.mut_subcommand("protect", ProtectStoreArgs::extend).mut_subcommand("confirm", ConfirmListArgs::extend);
     // The help lists `disk` and `status` among related commands, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));

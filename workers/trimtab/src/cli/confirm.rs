@@ -1,12 +1,16 @@
 //! `confirm`: approves a scan that exceeded a safety limit, or resumes a target that an unplanned change has stopped.
 
+mod list;
+mod obstacles;
+
 use serde_json::{Value, json};
 use trimtab_events::internal::count;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_state::internal::Stops;
-use trimtab_state::scans::{Gate, Scans};
+use trimtab_state::internal::scans::{Confirmation, StopCause};
 use uuid::Uuid;
 
+pub(super) use self::list::list_actions;
 use super::args::ConfirmArgs;
 use super::table::printable;
 use super::{Context, Exit};
@@ -15,12 +19,16 @@ use crate::process::Process;
 use crate::wiring;
 
 pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
+    if args.by.trim().is_empty() {
+        anyhow::bail!(Usage("--by is empty; give the name for the audit log".to_owned()));
+    }
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     let process = Process::open_store(config, wiring::StoreAccess::Shared).await?;
     let journal = wiring::open_audit_log(&process.config, "confirm", process.clock.clone())?;
     let exit = match process.scans.gate(args.scan).await? {
-        Some(gate) => confirm_scan(&process.scans, &journal, &gate, &args.by).await,
+        // The id of a merged request leads to a copy of the gate.
+        Some(gate) => confirm_scan(&process, &journal, gate.scan.id, &args.by).await,
         None => resume_target(Stops(&process.scans), &journal, args.scan, &args.by).await,
     };
     process.shut_down().await;
@@ -31,25 +39,48 @@ fn entry(id: Uuid, subject: &str, body: Value) -> Entry {
     Entry { kind: RecordKind::Confirm, id: id.to_string(), subject: subject.to_owned(), trace_id: String::new(), body }
 }
 
-async fn confirm_scan(scans: &Scans, journal: &Journal, stopped: &Gate, by: &str) -> anyhow::Result<Exit> {
-    let scan = stopped.scan.id;
-    journal.write(entry(scan, "", json!({ "scan": scan, "by": by, "why": stopped.stopped }))).await?;
-    let gate = scans.confirm(stopped, by).await?;
-    println!("Confirmed: {} of scan {scan} may be executed.", count(gate.proposed.acts, "action"));
+fn unknown_id(id: Uuid) -> anyhow::Error {
+    anyhow::anyhow!(
+        "cannot confirm {id}: the store has no recent scan with this ID, and no such action has stopped a target; \
+         check the ID with `trimtab status`, and --nats or --state-dir"
+    )
+}
+
+async fn confirm_scan(process: &Process, journal: &Journal, scan: Uuid, by: &str) -> anyhow::Result<Exit> {
+    let gate = process.scans.gate(scan).await?.ok_or_else(|| unknown_id(scan))?;
+    if gate.stopped.is_none() {
+        println!("Scan {scan} was not stopped, so its actions need no confirmation.");
+        return Ok(Exit::Done);
+    }
+    let confirmation = Confirmation::prepare(&process.scans, &gate).await?;
+    journal.write(entry(scan, "", json!({ "scan": scan, "by": by, "why": gate.stopped }))).await?;
+    process.scans.confirm(&gate, by).await?;
+    let review = confirmation.list.and_then(|(record, _)| record.review);
+    let actions = count(review.as_ref().map_or(gate.proposed.acts, |review| review.listed.acts), "action");
+    println!("Confirmed: {actions} of scan {scan} may be executed.");
+    if let Some(StopCause::Shrink { to, .. }) = review.as_ref().map(|review| review.cause) {
+        println!("max_shrink now compares later scans with the new count, {to}.");
+    }
+    if let Some(unlisted @ 1..) = review.as_ref().map(|review| review.unlisted) {
+        println!("Not covered: {}, which a later scan will list.", count(unlisted, "further action"));
+    }
+    let Some(target) = confirmation.target else { return Ok(Exit::Done) };
+    let obstacles = obstacles::find_obstacles(process, &target).await;
+    if !obstacles.is_empty() {
+        eprintln!("The approval is stored, but its actions cannot run yet:\n  - {}", obstacles.join("\n  - "));
+        return Ok(Exit::Partial);
+    }
+    if review.is_some() {
+        println!(
+            "A new scan checks the actions and runs those that are still due; `trimtab status` shows its outcomes."
+        );
+    }
     Ok(Exit::Done)
 }
 
 async fn resume_target(stops: Stops<'_>, journal: &Journal, id: Uuid, by: &str) -> anyhow::Result<Exit> {
     let reviewed = stops.through(id).await?;
-    let Some(target) = reviewed.first().map(|stop| &stop.target) else {
-        anyhow::bail!(
-            "cannot confirm {id}: the store has no finished scan with this ID, and no such action has stopped a \
-             target; check the ID with `trimtab status`, and --nats or --state-dir"
-        );
-    };
-    if by.trim().is_empty() {
-        anyhow::bail!(Usage("--by is empty; give the name for the audit log".to_owned()));
-    }
+    let target = &reviewed.first().ok_or_else(|| unknown_id(id))?.target;
     for stop in &reviewed {
         let body = json!({ "target": target, "by": by, "why": stop.found });
         journal.write(entry(stop.decision, &stop.subject, body)).await?;

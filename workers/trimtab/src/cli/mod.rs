@@ -174,6 +174,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
         FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
         FullCommand::ProtectStore(args, flags) => return protect::protect_store(context, *args, flags).await,
+        FullCommand::ConfirmList(args) => return confirm::list_actions(context, *args).await,
         FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };

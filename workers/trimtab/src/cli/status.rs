@@ -83,12 +83,12 @@ async fn read_report(
     found.extend(diagnose(&pipeline, &active));
     let mut targets = Vec::new();
     for name in shown {
-        let follows = config.follow.enabled || pipeline.follows(&name);
-        targets.push(read_target(&scans, name, follows, config.nats.url.is_some(), &mut found).await);
+        targets.push(read_target(&scans, name, config.nats.url.is_some(), &mut found).await);
     }
     let dead_letters = bus::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
-    let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
+    let (notes, problems) =
+        found.into_iter().partition(|problem| matches!(problem.kind, Kind::IdleRole | Kind::WorkPending));
     Ok(Report { store: wiring::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
 }
 

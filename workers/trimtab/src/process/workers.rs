@@ -18,6 +18,7 @@ use trimtab_runtime::metrics::FollowMetrics;
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{self, LoopOptions, Publisher};
 use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
+use trimtab_scanner::internal::{Rescans, ScanSettings, delete_old_scans, with_settings};
 use trimtab_scanner::{Scanner, ScannerParts};
 use trimtab_state::quota::QuotaWorker;
 
@@ -64,13 +65,30 @@ impl Process {
         };
         let every = if self.config.follow.enabled { Some(self.config.follow_every()) } else { self.config.every };
         self.metrics.set_scan_interval(every);
-        let mut scanner: Arc<dyn worker::Worker> = Arc::new(Scanner::new(parts));
+        let settings = ScanSettings { cluster: self.cluster_number, every, rescans: true };
+        let scanner = Arc::new(with_settings(Scanner::new(parts), settings));
+        let default_valid = Duration::from_secs(trimtab_policy::PolicyConfig::default().valid_s.unsigned_abs());
+        self.spawn_until_stopped(delete_old_scans(
+            scanner.clone(),
+            self.config.decision_valid.unwrap_or(default_valid),
+        ));
+        let mut scanner: Arc<dyn worker::Worker> = scanner;
         if self.config.wakes_namespaces() {
             scanner = self.guarded(scanner);
             self.watch_protections(false);
         }
         self.start(scanner, SCANNER_CONCURRENCY);
         Ok(())
+    }
+
+    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task).boxed());
+    }
+
+    /// Lets confirmations start scans.
+    pub(crate) fn start_rescans(&self) {
+        let (scans, clock, interval) = (self.scans.clone(), self.clock.clone(), Duration::from_secs(1));
+        self.spawn_until_stopped(Rescans { scans, triggers: self.triggers(), clock, interval }.run());
     }
 
     /// Starts the change follower, if `follow.enabled` is set.

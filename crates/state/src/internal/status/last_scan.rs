@@ -8,9 +8,11 @@ use trimtab_runtime::clock::{Clock, ago, timestamp};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
+use super::due_work::undone_work;
 use super::problem::{Kind, Problem};
+use crate::scans::recent::TargetScans;
 use crate::scans::stops::Stops;
-use crate::scans::{Gate, LEADER_SILENCE_MS, Scans};
+use crate::scans::{LEADER_SILENCE_MS, Scans};
 
 #[derive(Serialize)]
 pub struct TargetStatus {
@@ -31,15 +33,9 @@ pub struct LastScan {
     pub outcomes: BTreeMap<String, u64>,
 }
 
-/// Reads the scan of a target, and adds its problems. With `follows`, a stopped full scan also blocks later ones.
-pub async fn read_target(
-    scans: &Scans,
-    name: String,
-    follows: bool,
-    has_bus: bool,
-    problems: &mut Vec<Problem>,
-) -> TargetStatus {
-    let (state, last_scan) = read_scan(scans, &name, follows, has_bus, problems).await.unwrap_or_else(|error| {
+/// Reads the scan of a target, and adds its problems.
+pub async fn read_target(scans: &Scans, name: String, has_bus: bool, problems: &mut Vec<Problem>) -> TargetStatus {
+    let (state, last_scan) = read_scan(scans, &name, has_bus, problems).await.unwrap_or_else(|error| {
         problems.push(Problem::unknown(&format!("the last scan of target {name}"), error));
         ("unknown", None)
     });
@@ -49,19 +45,14 @@ pub async fn read_target(
 async fn read_scan(
     scans: &Scans,
     target: &str,
-    follows: bool,
     has_bus: bool,
     problems: &mut Vec<Problem>,
 ) -> Result<(&'static str, Option<LastScan>), Failure> {
     let Some(leader) = scans.leader(target).await? else { return Ok(("none", None)) };
-    let (id, silent_ms) = (leader.scan.id, Clock::system().now_ms().saturating_sub(leader.at_ms));
+    let now_ms = Clock::system().now_ms();
+    let (id, silent_ms) = (leader.scan.id, now_ms.saturating_sub(leader.at_ms));
     let gate = scans.gate(id).await?;
-    let baseline = if follows { scans.baseline(target).await? } else { None };
-    let full_scan = match baseline.filter(|baseline| baseline.scan != id) {
-        Some(baseline) => scans.gate(baseline.scan).await?,
-        None => None,
-    };
-    problems.extend(gate.iter().chain(&full_scan).filter_map(|gate| closed_gate(gate, target, has_bus)));
+    problems.extend(undone_work(TargetScans { scans, target }, has_bus, now_ms).await?);
     let state = match &gate {
         Some(gate) if gate.closed().is_some() => "stopped",
         Some(gate) if gate.confirmed_by.is_some() => "confirmed",
@@ -81,13 +72,6 @@ async fn read_scan(
     };
     let (proposed, outcomes) = (gate.map(|gate| gate.proposed), scans.tally(id).await?.statuses);
     Ok((state, Some(LastScan { id, updated: timestamp(leader.at_ms), proposed, outcomes })))
-}
-
-fn closed_gate(gate: &Gate, target: &str, has_bus: bool) -> Option<Problem> {
-    let (id, why, bus) = (gate.scan.id, gate.closed()?, if has_bus { " --nats URL" } else { "" });
-    let message =
-        format!("scan {id} of target {target} is stopped: {why}. To approve it: trimtab confirm {id} --by NAME{bus}");
-    Some(Problem::new(Kind::ScanStopped, Some(target), &message))
 }
 
 /// The stops of the `selected` targets, or of all if it is empty.

@@ -123,13 +123,6 @@ impl Pipeline {
         self.workers().filter(|worker| worker.has_role(role)).filter(serves).collect()
     }
 
-    /// Whether a scanner of `target` follows changes.
-    pub fn follows(&self, target: &str) -> bool {
-        let mut checks =
-            self.serving(Role::Scanner, Some(target)).into_iter().flat_map(|one| one.checks.iter().flatten());
-        checks.any(|(name, _)| name == "follow" || name.strip_prefix("follow:") == Some(target))
-    }
-
     /// Removes the queues and workers that concern none of `targets`, unless that is empty.
     pub fn retain_targets(&mut self, targets: &[String]) {
         if targets.is_empty() {

@@ -25,6 +25,12 @@ pub enum Kind {
     Paused,
     ScanStopped,
     ScanStalled,
+    RequestBacklog,
+    ScanIncomplete,
+    ScanOverdue,
+    ActionsStalled,
+    ActionsSkipped,
+    WorkPending,
     DeadLetters,
     /// Something could not be read.
     Unknown,

@@ -74,7 +74,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "# Show one target, as JSON\ntrimtab status --config trimtab.toml --target east --output json",
         ],
     ),
-    ("confirm", &["trimtab confirm 0197a1b2-0000-7000-8000-000000000000 --by alice --nats nats://nats1:4222"]),
+    (
+        "confirm",
+        &[
+            "trimtab confirm 0197a1b2-0000-7000-8000-000000000000 --list --nats nats://nats1:4222",
+            "trimtab confirm 0197a1b2-0000-7000-8000-000000000000 --by alice --nats nats://nats1:4222",
+        ],
+    ),
     (
         "protect",
         &[

@@ -92,6 +92,7 @@ impl Deployment {
                 async move {
                     let Some(started) = stop.run_until_cancelled(target.started()).await else { return };
                     let process = &started.process;
+                    process.start_rescans();
                     process.triggers().timer(process.timer_every(), scope, process.scans.clone(), stop).await;
                 }
                 .boxed(),

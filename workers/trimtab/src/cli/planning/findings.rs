@@ -5,8 +5,9 @@ use trimtab_runtime::internal::systems::Profile;
 use trimtab_scanner::internal::caveats::{describe_side_effects, describe_unmeasured};
 use trimtab_scanner::plan::Spool;
 use trimtab_state::caps::Caps;
+use trimtab_state::internal::scans::{Resources, check_volume};
 use trimtab_state::internal::sufficient_caps;
-use trimtab_state::scans::{check_caps, check_ledger_ids};
+use trimtab_state::scans::check_ledger_ids;
 
 use crate::api::planning::{PlanSession, ScanRequest, Scanned};
 use crate::cli::progress::PlanProgress;
@@ -86,12 +87,16 @@ impl Findings {
     /// The check that `apply` makes, with the configured limits. It only informs here.
     pub(crate) fn exceeded_limit(&self, config: &ProcessConfig) -> Option<String> {
         check_ledger_ids(&self.scanned.planned.problems)
-            .or_else(|| check_caps(&self.with_side_effects(), self.scanned.planned.user_topics, None, &config.caps))
+            .or_else(|| check_volume(&self.with_side_effects(), self.resources(), &config.caps))
     }
 
     /// The lowest limits from `caps` upwards under which `apply` accepts the plan.
     pub(crate) fn sufficient_caps(&self, caps: &Caps) -> Caps {
-        sufficient_caps(&self.with_side_effects(), self.scanned.planned.user_topics, caps)
+        sufficient_caps(&self.with_side_effects(), self.resources(), caps)
+    }
+
+    fn resources(&self) -> Resources {
+        Resources { total: self.scanned.planned.user_topics, by_kind: self.scanned.head.notes.shares }
     }
 
     fn with_side_effects(&self) -> ScanReport {

@@ -86,7 +86,14 @@ async fn print_result(
             println!("Interrupted before the scan finished. No action was executed; the next run starts a new scan.");
         }
         RunResult::Stopped { scan, why } => {
-            eprintln!("{prefix}{}", LimitExceeded(why.clone()));
+            let tally = process.scans.tally(*scan).await?;
+            if tally.outcomes() == 0 {
+                eprintln!("{prefix}{}", LimitExceeded(why.clone()));
+            } else {
+                let totals = table::tally(&tally, &process.scans.skipped(*scan).await?, false, process.config.system);
+                eprintln!("{prefix}A safety limit stopped the scan: {why}.\nThe approved actions: {totals}");
+            }
+            eprintln!("{prefix}To review and approve the stopped actions: trimtab confirm {scan} --list");
             if let Some(name) = target.filter(|_| context.json()) {
                 println!("{}", serde_json::json!({ "target": name, "scan": scan, "stopped": why }));
             }

@@ -35,6 +35,8 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
         }
     };
     let Some(gate) = gate else { return Ok(Exit::Partial) };
+    // The request may have been merged into another scan.
+    let scan = gate.scan.id;
     let problems = match problems {
         Some(problems) => problems,
         None => checking.await,
@@ -81,7 +83,9 @@ fn describe(gate: &Gate, target: Option<&str>, system: &Profile, has_problems: b
         text += "\nThe scan is incomplete; the scanner's log names what could not be read.";
     }
     if let Some(why) = gate.closed() {
-        text += &format!("\nNo action runs: {why}.\nTo approve the scan: trimtab confirm {id} --by NAME --nats URL");
+        text +=
+            &format!("\nThe scan is stopped: {why}.\nTo review its actions: trimtab confirm {id} --list --nats URL");
+        text += &format!("\nTo approve the scan: trimtab confirm {id} --by NAME --nats URL");
     } else if gate.proposed.acts > 0 && has_problems {
         text += "\nThe actions may not run until the problems above are solved; `trimtab status` shows what remains.";
     } else if gate.proposed.acts > 0 {

@@ -1,7 +1,7 @@
 //! Prints the status as text.
 
 use trimtab_bus::Role;
-use trimtab_state::internal::status::{Pipeline, Queue, TargetStatus, Worker};
+use trimtab_state::internal::status::{Kind, Pipeline, Queue, TargetStatus, Worker};
 
 use super::Report;
 use crate::cli::table::{self, printable};
@@ -30,7 +30,8 @@ pub(super) fn print_report(report: &Report, has_bus: bool) {
         }
     }
     if report.problems.is_empty() {
-        println!("No problems found.");
+        let is_pending = report.notes.iter().any(|note| note.kind == Kind::WorkPending);
+        println!("{}", if is_pending { "Some due work is not done yet; see the notes." } else { "No problems found." });
     }
 }
 
