@@ -27,6 +27,7 @@ use trimtab_runtime::worker::source;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_state::caps::Caps;
+use trimtab_state::internal::scans::ScanRecord;
 use trimtab_state::scans::Gate;
 
 /// The number of decisions that are signed and published together.
@@ -84,7 +85,11 @@ impl Console {
                         .to_owned(),
                 );
             };
-            if let Some(why) = self.parts.scans.gate(leader.scan.id).await?.as_ref().and_then(Gate::closed) {
+            // Executors discard the decisions of a scan that a confirmation would repeat.
+            let review = ScanRecord::read(&self.parts.scans, leader.scan.id).await?.and_then(|record| record.review);
+            if let Some(why) = self.parts.scans.gate(leader.scan.id).await?.as_ref().and_then(Gate::closed)
+                && !review.is_some_and(|review| review.rescans && review.why == why)
+            {
                 return blocker(format!("executors accept no decisions because the last scan is stopped: {why}"));
             }
         }

@@ -7,7 +7,7 @@ use trimtab_policy::Coverage;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::scans::{LEADER_SILENCE_MS, Leader, Progress, SHARDS_PAGE};
-use trimtab_target_api::Class;
+use trimtab_target_api::{Class, TargetError};
 use uuid::Uuid;
 
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
@@ -87,7 +87,11 @@ impl Scanner {
             return Ok(progress);
         }
         self.begin_counting(scan.id);
-        let shards = self.while_leading(lease, scan, self.parts.inventory.shards(&request.scope)).await??;
+        let shards = self.while_leading(lease, scan, self.parts.inventory.shards(&request.scope)).await?;
+        let shards = match shards {
+            Ok(shards) => shards,
+            Err(e) => return self.record_failure(scan, &e).await.and(Err(e.into())),
+        };
         let count = u32::try_from(shards.len()).map_err(|e| Failure::new(Class::Bug, e))?;
         let report = ScanReport::begun(scan, &self.parts.target, &request.scope, now);
         let mut progress = Progress::begun(request.trigger, report, count);
@@ -102,6 +106,15 @@ impl Scanner {
         }
         let begun = self.while_leading(lease, scan, self.scans.begin(&progress, &shards)).await??;
         Ok(begun.then_some(progress))
+    }
+
+    async fn record_failure(&self, scan: ScanRef, error: &TargetError) -> Result<(), Failure> {
+        self.of_target().record_failure(scan.id, &error.to_string()).await?;
+        if error.class() == Class::Transient {
+            return Ok(());
+        }
+        // Other requests would wait for the heartbeat timeout.
+        self.scans.lead(&self.parts.target, &Leader { scan, ended: true, at_ms: self.now_ms() }).await
     }
 
     /// Renews the leader's heartbeat, and republishes the unread shards if their events seem lost.

@@ -64,7 +64,8 @@ pub struct RecentScan {
 impl RecentScan {
     pub fn new(record: &ScanRecord, report: &ScanReport, kind: ScanKind, fence: u64, counts: &ActionCounts) -> Self {
         let is_stopped = record.needs_confirmation();
-        let runnable = if is_stopped { record.approvals.values().sum() } else { report.proposed.acts + counts.marks };
+        let runnable =
+            if record.review.is_some() { record.approvals.values().sum() } else { report.proposed.acts + counts.marks };
         let names = record.scope.topics.len() as u64 + if is_stopped { counts.listed } else { 0 };
         RecentScan {
             id: record.scan.id,
@@ -110,6 +111,8 @@ pub struct RecentScans {
     pub(crate) more_waiting: u64,
     /// The interval of the timer, if the last scanner had one.
     pub(crate) interval_ms: Option<i64>,
+    /// The latest scan and the cause, if it could not list its shards.
+    pub(crate) failure: Option<(Uuid, String)>,
 }
 
 impl RecentScans {
@@ -176,10 +179,16 @@ impl TargetScans<'_> {
         self.scans.update_if_changed(&self.recent_key(), update).await
     }
 
+    /// Keeps the reason why a scan could not start, until a scan finishes.
+    pub async fn record_failure(&self, scan: Uuid, why: &str) -> Result<(), Failure> {
+        let why = &why[..why.floor_char_boundary(1000)];
+        self.update_recent(|recent| recent.failure = Some((scan, why.to_owned()))).await
+    }
+
     /// Adds a finished scan. Idempotent.
     pub async fn add(&self, scan: &RecentScan, record: &ScanRecord, interval_ms: Option<i64>) -> Result<(), Failure> {
         self.update_recent(|recent| {
-            recent.interval_ms = interval_ms;
+            (recent.interval_ms, recent.failure) = (interval_ms, None);
             recent.add(scan, record);
         })
         .await

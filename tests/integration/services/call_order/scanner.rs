@@ -84,7 +84,13 @@ async fn failed_step_prevents_later_steps() {
         }
         let calls = f.calls.take();
         assert_eq!(calls[..=index], *expected);
-        assert!(calls[index + 1..].iter().all(|call| call.starts_with("release")), "{expected:?}: {calls:?}");
+        // The cause of a failed listing is stored for `status`.
+        let recorded = usize::from(steps[index] == "list shards");
+        assert_eq!(calls[index + 1..][..recorded], ["put last"][..recorded]);
+        assert!(
+            calls[index + 1 + recorded..].iter().all(|call| call.starts_with("release")),
+            "{expected:?}: {calls:?}"
+        );
     }
 }
 

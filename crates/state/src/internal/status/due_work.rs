@@ -23,6 +23,13 @@ pub async fn undone_work(of: TargetScans<'_>, has_bus: bool, now_ms: i64) -> Res
     if !trimtab_policy::mutant!(HideStoppedScans) {
         check.stopped_scans().await?;
     }
+    if let Some((scan, why)) = &recent.failure {
+        let (target, again) = (of.target, check.scan_again());
+        check.report(
+            Kind::ScanIncomplete,
+            &format!("scan {scan} cannot read target {target}: {why}; correct that, then {again}"),
+        );
+    }
     check.requests().await?;
     check.timer();
     check.actions().await?;

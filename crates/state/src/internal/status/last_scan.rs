@@ -53,11 +53,13 @@ async fn read_scan(
     let (id, silent_ms) = (leader.scan.id, now_ms.saturating_sub(leader.at_ms));
     let gate = scans.gate(id).await?;
     problems.extend(undone_work(TargetScans { scans, target }, has_bus, now_ms).await?);
+    let has_failed = TargetScans { scans, target }.recent().await?.failure.is_some_and(|(scan, _)| scan == id);
     let state = match &gate {
         Some(gate) if gate.closed().is_some() => "stopped",
         Some(gate) if gate.confirmed_by.is_some() => "confirmed",
         Some(gate) if gate.incomplete => "incomplete",
         Some(_) => "finished",
+        None if has_failed && leader.ended => "incomplete",
         // The gate of an incremental scan that proposed nothing is deleted.
         None if leader.ended => "finished",
         None if silent_ms > LEADER_SILENCE_MS => {
