@@ -88,7 +88,7 @@ declare! {
         "Unix time at which this process last finished a complete full scan within the safety limits, or 0.";
     SCAN_INTERVAL: Gauge "trimtab.scan.interval" "s" [] "Interval between full scans, or 0 if none are scheduled.";
     SCAN_STOPPED: Gauge "trimtab.scan.stopped" "" []
-        "1 while a safety limit blocks the actions of the last scan, until a user confirms the scan.";
+        "1 while a safety limit blocks the actions of a scan, until it is confirmed or obsolete.";
     SCAN_TOPICS: Counter "trimtab.scan.topics" "{topic}" [] "Topics, streams or unreferenced ledgers scanned.";
     SCAN_UNKNOWN: Counter "trimtab.scan.unknown" "{topic}" [] "Resources kept because their state is unknown.";
     SCAN_CANDIDATES: Counter "trimtab.scan.candidates" "{candidate}" [] "Candidates found by scans.";

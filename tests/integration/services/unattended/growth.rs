@@ -52,9 +52,9 @@ mod soak {
         counters.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     }
 
-    /// Compares the sizes after a tenth of `TRIMTAB_SCANS` scans, and after all.
+    /// Compares the sizes after a tenth of `TRIMTAB_TEST_SCANS` scans, and after all.
     fn assert_constant_size(target: &Target, port: &Port, size: impl Fn() -> u64) {
-        let all: u64 = std::env::var("TRIMTAB_SCANS").map_or(10_000, |text| text.parse().unwrap());
+        let all: u64 = std::env::var("TRIMTAB_TEST_SCANS").map_or(10_000, |text| text.parse().unwrap());
         let [early, late] = [0..all / 10, all / 10..all].map(|scans| {
             for scan in scans {
                 if scan % 10 == 0 {
