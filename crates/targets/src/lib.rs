@@ -9,6 +9,7 @@
 pub mod address;
 pub mod bookies;
 pub mod bookkeeper;
+mod call_span;
 mod compat;
 mod decode;
 pub mod hedwig;

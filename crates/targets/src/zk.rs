@@ -13,6 +13,7 @@ use zookeeper_client as zk;
 
 use crate::RateLimiter;
 use crate::address::StoreAddress;
+use crate::call_span::CallSpan;
 use trimtab_target_api::{Batcher, Class, Result, TargetError};
 
 /// The address and credentials of a ZooKeeper ensemble.
@@ -397,7 +398,10 @@ impl Zk {
         let mut expired = 0;
         let answer = loop {
             let client = self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?;
-            match attempt(client).await {
+            let span = CallSpan::rpc("zookeeper", "read", Some(path));
+            let answer = attempt(client).await;
+            span.fail_if(!matches!(answer, Some(Ok(_) | Err(zk::Error::NoNode))));
+            match answer {
                 // An outage expires all sessions, so each of them may fail once. Reads are safe to repeat.
                 Some(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
                 answer => break answer,
@@ -510,7 +514,8 @@ impl Zk {
             loop {
                 let client = self.session(index).await?;
                 self.limiter.acquire().await;
-                match tokio::time::timeout(self.options.request_timeout, client.sync("/")).await {
+                let span = CallSpan::rpc("zookeeper", "sync", None);
+                match span.run(tokio::time::timeout(self.options.request_timeout, span.run(client.sync("/")))).await {
                     // A session that expired while idle is reopened once.
                     Ok(Err(zk::Error::SessionExpired)) if !expired => expired = true,
                     Ok(result) => break result.map_err(|e| failed(e.to_string()))?,

@@ -2,6 +2,7 @@
 
 use zookeeper_client as zk;
 
+use crate::call_span::CallSpan;
 use crate::outgoing::{self, Checked};
 use crate::zk::Zk;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -85,7 +86,10 @@ impl Zk {
             added.map_err(|e| error(Class::Invalid, format!("{}: {e}", write.path())))?;
         }
         self.pace().acquire_many(writes.len()).await;
-        match outgoing::zookeeper(checked, &mut transaction, self.options.request_timeout).await? {
+        let span = CallSpan::rpc("zookeeper", "multi", Some(last));
+        let result = span.run(outgoing::zookeeper(checked, &mut transaction, self.options.request_timeout)).await?;
+        span.fail_if(!matches!(result, Ok(Ok(_))));
+        match result {
             Ok(Ok(_)) => Ok(Answer::Done),
             Ok(Err(zk::MultiWriteError::OperationFailed { index, source })) => {
                 let path = writes.get(index).map_or(last, |write| write.path()).to_owned();

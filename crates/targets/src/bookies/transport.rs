@@ -9,6 +9,7 @@ use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 use super::BookieHttpOptions;
 use super::hosts::{self, Address};
+use crate::call_span::CallSpan;
 use crate::http_error::{chain, reason_of};
 use crate::outgoing::{self, Checked};
 
@@ -99,9 +100,11 @@ impl Endpoint {
         if method == Method::PUT {
             request = request.header(reqwest::header::CONTENT_TYPE, "application/json").body(body);
         }
-        let mut response = outgoing::http(checked, None, request).await?.0.map_err(failed)?;
+        let span = CallSpan::http(&method, self.url(path).parse().ok().as_ref());
+        let mut response = span.run(async { outgoing::http(checked, None, request).await?.0.map_err(failed) }).await?;
+        span.record_status(response.status());
         let mut answer = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        while let Some(chunk) = span.run(response.chunk()).await.map_err(failed)? {
             if answer.len() + chunk.len() > MAX_RESPONSE_MIB << 20 {
                 let why =
                     format!("the answer exceeds {MAX_RESPONSE_MIB} MiB; check that this address belongs to the bookie");

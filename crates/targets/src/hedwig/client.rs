@@ -22,6 +22,7 @@ use tokio_rustls::TlsConnector;
 use super::tls::{self, Trust};
 use super::wire::{self, Event, FrameError, Incoming, MAX_FRAME, RequestContext, Status};
 use super::znodes::{HubAddress, MessageId};
+use crate::call_span::CallSpan;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::hedwig::{Ending, First, Hubs};
 use crate::outgoing::{self, Checked, HubConnection};
@@ -273,8 +274,9 @@ impl HubClient {
         let mut hub = first.clone();
         loop {
             let context = RequestContext { txn: SUBSCRIBE, topic, subscriber };
-            let reply = self.subscribe(&hub, context, &tried, checked, deadline);
-            let reply = timeout_at(deadline, reply).await.unwrap_or_else(|_| {
+            let span = CallSpan::rpc("hedwig", "SUBSCRIBE", Some(topic));
+            let reply = span.run(self.subscribe(&hub, context, &tried, checked, deadline));
+            let reply = span.run(timeout_at(deadline, reply)).await.unwrap_or_else(|_| {
                 let why = format!("no answer within {} s", self.options.attach_timeout.as_secs_f32());
                 Err(AttachError::Unreachable { hub: hub.to_string(), why })
             });
@@ -482,7 +484,14 @@ impl Attached {
     }
 
     /// Consumes up to and including `to` and closes the subscription in one write, then waits for the close response.
-    pub(crate) async fn consume_checked(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
+    pub(crate) async fn consume_checked(self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
+        let span = CallSpan::rpc("hedwig", "CONSUME", Some(&self.topic));
+        let result = self.send_consume(to, checked).await;
+        span.fail_if(result != ConsumeResult::Closed);
+        result
+    }
+
+    async fn send_consume(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
         if let Err(why) = self.drain().await {
             return ConsumeResult::Lost(why.to_string());
         }

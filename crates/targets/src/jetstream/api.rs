@@ -13,6 +13,7 @@ use trimtab_target_api::{Class, Result, TargetError};
 
 use super::names::is_token;
 use super::responses::ErrorEnvelope;
+use crate::call_span::CallSpan;
 use crate::outgoing::{self, Checked, Condition};
 
 /// The timeout for one request. Servers wait up to 4 s for each other when they build a list.
@@ -68,12 +69,15 @@ impl Api<'_> {
     }
 
     pub(super) async fn request_checked(&self, tail: &str, body: &Value, checks: Checks<'_>) -> Result<Bytes> {
-        let response = self.send_checked(&format!("{}.{tail}", self.prefix), body, checks).await?;
+        let subject = format!("{}.{tail}", self.prefix);
+        let span = CallSpan::rpc("jetstream", operation_of(tail), Some(&subject));
+        let response = span.run(self.send_checked(&subject, body, checks)).await?;
         // List responses are large, so they are parsed here only if they may contain an error.
         if memchr::memmem::find(&response, b"\"error\"").is_none() {
             return Ok(response);
         }
         let head: ErrorEnvelope = parse_response(tail, &response)?;
+        span.fail_if(head.error.is_some());
         match head.error {
             None => Ok(response),
             Some(e) => {
@@ -95,7 +99,7 @@ impl Api<'_> {
 
     /// Sends one request to any subject and returns the raw response.
     pub(super) async fn send(&self, subject: &str, body: &Value) -> Result<Bytes> {
-        self.send_checked(subject, body, Checks::NONE).await
+        CallSpan::rpc("nats", "request", Some(subject)).run(self.send_checked(subject, body, Checks::NONE)).await
     }
 
     async fn send_checked(&self, subject: &str, body: &Value, checks: Checks<'_>) -> Result<Bytes> {
@@ -132,6 +136,12 @@ impl Api<'_> {
         };
         Err(TargetError::new(Class::Transient, describe_request(subject), why))
     }
+}
+
+/// An API call without the names of its stream and consumer, such as `STREAM.PURGE`.
+fn operation_of(tail: &str) -> &str {
+    let tokens = if matches!(tail.split('.').nth(1), Some("MSG" | "DURABLE")) { 3 } else { 2 };
+    tail.match_indices('.').nth(tokens - 1).map_or(tail, |(end, _)| &tail[..end])
 }
 
 pub(super) fn describe_request(tail: &str) -> String {

@@ -25,7 +25,6 @@ use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode, Url};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tracing::{Instrument, field, info_span};
 use trimtab_events::secret::SecretUrl;
 
 use self::health::{Health, Symptom};
@@ -33,6 +32,7 @@ use self::homes::Homes;
 use self::known_hosts::KnownHosts;
 use super::auth::{Credentials, redact};
 use super::cache::TtlCache;
+use crate::call_span::CallSpan;
 use crate::http_error::{chain, is_certificate_rejection, reason_of};
 use crate::outgoing::{self, Checked};
 use crate::tls::TlsOptions;
@@ -281,31 +281,18 @@ impl Admin {
             tokio::time::sleep_until(until).await;
         }
         broker.calls.pace.acquire().await;
-        let span = info_span!(
-            "call",
-            otel.name = %verb.method,
-            otel.kind = "client",
-            otel.status_code = field::Empty,
-            http.request.method = %verb.method,
-            http.response.status_code = field::Empty,
-            server.address = url.host_str(),
-            server.port = url.port_or_known_default().map(i64::from),
-            url.path = url.path(),
-        );
+        let span = CallSpan::http(&verb.method, Some(url));
         let own_time = broker.clock.lock().await.filter(|time| time.age() < CLOCK_VALID_FOR);
         let request = outgoing::http(checked, own_time.or(self.server_time().await), self.request(verb, url, token));
-        let (response, started) = Box::pin(request).instrument(span.clone()).await.map_err(TargetError::from)?;
-        let sent = self.read_response(response, url, token, what).instrument(span.clone()).await;
+        let (response, started) = span.run(Box::pin(request)).await.map_err(TargetError::from)?;
+        let sent = span.run(self.read_response(response, url, token, what)).await;
         if let Ok((answer, _)) = &sent {
             let since_epoch = answer.date().and_then(|date| date.duration_since(SystemTime::UNIX_EPOCH).ok());
             let time =
                 since_epoch.and_then(|time| time.as_millis().try_into().ok()).map(|ms| ServerTime::new(ms, started));
             *broker.clock.lock().await = time;
             *self.clock.lock().await = time;
-            span.record("http.response.status_code", i64::from(answer.status.as_u16()));
-        }
-        if !sent.as_ref().is_ok_and(|(answer, _)| answer.status.as_u16() < 400) {
-            span.record("otel.status_code", "ERROR");
+            span.record_status(answer.status);
         }
         let symptom = match sent.as_ref().map(|(answer, _)| answer.status.as_u16()) {
             Err(e) if e.unsent => Symptom::Down,

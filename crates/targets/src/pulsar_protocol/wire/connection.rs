@@ -18,6 +18,7 @@ use super::error::{Disturbance, Refusal, WireError};
 use super::login::Login;
 use super::proto::*;
 use super::task::{Link, Request, Signals, Stream, disturbance, serve};
+use crate::call_span::CallSpan;
 use crate::pulsar_protocol::auth::{Credentials, redact};
 
 /// The consumer id; a connection has only one consumer.
@@ -112,8 +113,9 @@ impl Connection {
         options: &ConnectionOptions,
         login: Login,
     ) -> Result<Connection, WireError> {
-        let connecting = Connection::connect(address, proxied, options, login);
-        match tokio::time::timeout(options.connect_timeout, connecting).await {
+        let span = CallSpan::rpc("pulsar", "Connect", Some(&address.host));
+        let connecting = span.run(Connection::connect(address, proxied, options, login));
+        match span.run(tokio::time::timeout(options.connect_timeout, connecting)).await {
             Ok(connected) => connected,
             Err(_) => {
                 let why = format!("no answer within {} s", options.connect_timeout.as_secs());
@@ -190,9 +192,13 @@ impl Connection {
         self.next_request_id += 1;
         let (answer, answered) = oneshot::channel();
         let request = Request { id, command: command(id), guard, answer };
+        let operation = request.command.command_type().map(|kind| format!("{kind:?}")).unwrap_or_default();
+        let span = CallSpan::rpc("pulsar", operation, None);
         let gone = |_| WireError::Disturbed(Disturbance::Disconnected);
-        self.requests.send(request).await.map_err(gone)?;
-        match tokio::time::timeout(self.timeout, answered).await {
+        span.run(self.requests.send(request)).await.map_err(gone)?;
+        let answer = tokio::time::timeout(self.timeout, answered).await;
+        span.fail_if(!matches!(answer, Ok(Ok(Ok(_)))));
+        match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(WireError::Ended("the connection task has stopped".to_owned())),
             Err(_) => Err(WireError::NoAnswer(self.timeout)),
