@@ -1,5 +1,17 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+use futures::future::BoxFuture;
+use trimtab_events::Event;
+
+#[cfg(feature = "nats")]
+pub use crate::jetstream::records::NatsRecords;
+
+/// Takes records to the audit worker of a deployment.
+pub trait RecordSink: Send + Sync {
+    /// Returns once the event is stored, or is known to have no receiver. Gives up within seconds.
+    fn send<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, crate::Result<()>>;
+}
+
 /// The bucket of the documents that describe the stored protections, and of the stopped targets.
 /// It cannot be listed.
 ///

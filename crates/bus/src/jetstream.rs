@@ -33,6 +33,7 @@ mod provision;
 mod publish;
 mod pull;
 mod queues;
+pub(crate) mod records;
 mod registry;
 mod results;
 mod servers;

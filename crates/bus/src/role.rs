@@ -48,7 +48,7 @@ impl Role {
             | "dev.trimtab.candidate.orphan.v1" => Some(Role::Decider),
             "dev.trimtab.decision.v1" => Some(Role::Executor),
             "dev.trimtab.outcome.v1" | "dev.trimtab.notice.v1" | "dev.trimtab.scan.report.v1" => Some(Role::Audit),
-            "dev.trimtab.recovery.outcome.v1" => Some(Role::Audit),
+            "dev.trimtab.recovery.outcome.v1" | "dev.trimtab.audit.record.v1" => Some(Role::Audit),
             "dev.trimtab.recovery.segment.v1" => Some(Role::Recovery),
             "dev.trimtab.recovery.report.v1" => Some(Role::Finisher),
             _ => None,

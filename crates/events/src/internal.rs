@@ -1,14 +1,17 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub mod cause;
 pub mod glob;
 pub mod input;
 pub mod load;
+pub mod record;
 pub mod v1;
 
 use std::fmt::Display;
 
 use serde_json::Value;
 
+use self::record::PublishedRecord;
 use crate::{
     Body, Decision, Event, Invalid, LedgerCandidate, Outcome, PlanDocument, PlanItem, PublishedDiskReport, Reason,
     STORAGE, Status, StorageTotals, SubscriberCandidate, TopicState, Verdict,
@@ -44,6 +47,8 @@ pub enum Message {
     V1(Body),
     /// A bookie's disk report.
     DiskReport(Box<PublishedDiskReport>),
+    /// A record for the audit log.
+    Record(Box<PublishedRecord>),
 }
 
 impl Event {
@@ -52,6 +57,7 @@ impl Event {
     pub fn message(&self) -> Result<Message, Invalid> {
         match &*self.kind {
             PublishedDiskReport::KIND => self.disk_report().map(Box::new).map(Message::DiskReport),
+            PublishedRecord::KIND => PublishedRecord::of_event(self).map(Box::new).map(Message::Record),
             _ => self.body().map(Message::V1),
         }
     }

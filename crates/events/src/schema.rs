@@ -3,6 +3,7 @@
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
+use crate::internal::record::PublishedRecord;
 use crate::{Body, Event, PlanDocument, PublishedDiskReport};
 
 /// The file name and content of every generated document, in a fixed order.
@@ -13,6 +14,8 @@ pub fn all() -> Vec<(String, Value)> {
     let root = |schema: schemars::Schema| schema.to_value();
     let disk_report = settings.clone().into_generator().into_root_schema_for::<PublishedDiskReport>();
     files.push((PublishedDiskReport::SCHEMA.into(), root(disk_report)));
+    let record = settings.clone().into_generator().into_root_schema_for::<PublishedRecord>();
+    files.push((PublishedRecord::SCHEMA.into(), root(record)));
     files.push(("event.v1.json".into(), root(settings.clone().into_generator().into_root_schema_for::<Event>())));
     files.push(("plan.v1.json".into(), root(settings.into_generator().into_root_schema_for::<PlanDocument>())));
     files.push(("asyncapi.json".into(), asyncapi()));
@@ -36,6 +39,7 @@ const CHANNELS: &[(&str, &str, &str, &str, &[&str])] = &[
         "audit",
         &["outcome.v1.json", "notice.v1.json", "scan.report.v1.json"],
     ),
+    ("records", "trimtab.res.{target}.record", "any", "audit", &[PublishedRecord::SCHEMA]),
     ("requests", "trimtab.req.{target}", "trigger", "scanner", &["scan.request.v1.json", "scan.shard.v1.json"]),
     ("segments", "trimtab.job.{lane}.{shard}.{key}", "planner", "recovery", &["recovery.segment.v1.json"]),
     ("reports", "trimtab.rep.{lane}.{state}", "recovery", "finisher", &["recovery.report.v1.json"]),

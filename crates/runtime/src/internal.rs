@@ -2,8 +2,9 @@
 
 pub mod systems;
 
-/// Decodes the bodies of audit records.
+/// Decodes and forwards audit records.
 pub mod audit {
+    pub use crate::journal::forward::{Forwarding, warn_unpublished};
     pub use crate::journal::views::*;
 }
 
@@ -17,6 +18,13 @@ pub static TARGET_STOPPED: Declaration = Declaration {
     labels: &[],
     says: "1 while no action starts because one had an unplanned effect, until a user confirms that.",
 };
+
+/// Makes `span` a child of a caller's span. `header` looks up `traceparent` and `tracestate`. An invalid value is ignored.
+pub fn follow_caller(span: &tracing::Span, header: impl Fn(&str) -> Option<String>) {
+    // The state is copied into every event. W3C Trace Context allows this limit.
+    let state = header("tracestate").filter(|state| state.len() <= 512);
+    crate::telemetry::follow(span, &trimtab_events::Trace { parent: header("traceparent"), state });
+}
 
 /// Escapes every control character, so that the text stays on one line.
 pub fn printable(text: &str) -> String {

@@ -9,6 +9,7 @@
 //! segment, `archive.rs` moves old ones away, and `index.rs` finds single records.
 
 mod archive;
+pub(crate) mod forward;
 mod index;
 mod line;
 mod reader;
@@ -25,7 +26,7 @@ use std::fs::File;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -89,6 +90,8 @@ pub struct Journal {
     mode: WriterMode,
     pending: Arc<AtomicUsize>,
     failures: Counter,
+    /// The wrapper keeps the auto traits of this released type.
+    forwarding: OnceLock<AssertUnwindSafe<forward::Forwarding>>,
 }
 
 enum WriterMode {
@@ -137,7 +140,14 @@ impl Journal {
         let writer = Writer::open(path, clock, disk, None)?;
         let (index, mode) = (writer.index(), WriterMode::Caller(Box::new(Mutex::new(writer))));
         let failures = RECORD_FAILURES.counter();
-        Ok(Journal { path: path.to_owned(), index, mode, pending: Arc::default(), failures })
+        Ok(Journal {
+            path: path.to_owned(),
+            index,
+            mode,
+            pending: Arc::default(),
+            failures,
+            forwarding: OnceLock::new(),
+        })
     }
 
     /// Like [`Journal::open`], but writes through the [`Disk`] that `disk` returns. That value must keep the file open,
@@ -163,7 +173,14 @@ impl Journal {
             .spawn(move || writer.run(&receiver, &counter))
             .map_err(|e| JournalError::new(path, "cannot be opened", e))?;
         let failures = RECORD_FAILURES.counter();
-        Ok(Journal { path: path.to_owned(), index, mode: WriterMode::Thread(sender), pending, failures })
+        Ok(Journal {
+            path: path.to_owned(),
+            index,
+            mode: WriterMode::Thread(sender),
+            pending,
+            failures,
+            forwarding: OnceLock::new(),
+        })
     }
 
     /// Writes a record and returns its sequence number once it is on disk.
@@ -172,7 +189,10 @@ impl Journal {
     /// If the disk is full or fails. The record is then not in the log, and the caller must not start the operation
     /// that the record announces.
     pub async fn write(&self, entry: Entry) -> Result<u64, JournalError> {
-        let written = self.submit(entry).await;
+        let written = match forward::request_kind(&entry) {
+            Some(kind) => Box::pin(self.write_request(kind, entry)).await,
+            None => self.submit(entry).await,
+        };
         self.failures.add(u64::from(written.is_err()), &[]);
         written
     }

@@ -17,6 +17,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 use trimtab_events::Trace;
 use trimtab_events::secret::SecretUrl;
+use trimtab_target_api::internal::response_timeout;
 
 use crate::config::TelemetryConfig;
 use crate::terminal::LogWriter;
@@ -77,7 +78,9 @@ pub fn start_with_log_filter(role: &str, config: &TelemetryConfig, default: &str
     let text = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(|| LogWriter);
     let text = if is_terminal { text.with_target(false).boxed() } else { text.json().boxed() };
     // Spans exist at debug and info level. They have their own filter, so the log level does not affect tracing.
-    let spans = EnvFilter::new("off,trimtab=debug");
+    // Without a receiver they only supply the trace ids of audit records, for which calls need none.
+    let calls = if endpoint(config).is_some() { "debug" } else { "off" };
+    let spans = EnvFilter::new(format!("off,trimtab=debug,trimtab_targets::call_span={calls}"));
     let otel = tracing_opentelemetry::layer().with_tracer(traces.tracer("trimtab")).with_filter(spans);
     tracing_subscriber::registry().with(text.with_filter(filter)).with(otel).try_init().map_err(TelemetryError::new)?;
     Ok(Telemetry { traces, meters, registry })
@@ -182,7 +185,7 @@ impl Drop for Telemetry {
                     tracing::debug!(error = %e, "the last metrics were not exported");
                 }
             });
-            if let Err(e) = self.traces.shutdown_with_timeout(std::time::Duration::from_secs(3)) {
+            if let Err(e) = self.traces.shutdown_with_timeout(response_timeout(std::time::Duration::from_secs(3))) {
                 tracing::warn!(error = %e, "not all traces were exported");
             }
         });

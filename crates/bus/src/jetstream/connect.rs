@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_nats::{Client, ConnectError, ConnectOptions, Event as ClientEvent, ServerError};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use trimtab_events::internal::input::{Input, InputError};
 
@@ -35,6 +35,7 @@ pub(crate) struct ConnectionHealth {
     /// The number of connections made. The server forgets pull requests from earlier connections.
     pub(crate) connections: watch::Sender<u64>,
     refusals: Mutex<VecDeque<(Instant, String)>>,
+    refused: Notify,
 }
 
 impl ConnectionHealth {
@@ -57,10 +58,23 @@ impl ConnectionHealth {
                     if refusals.len() > MAX_REFUSALS {
                         refusals.pop_front();
                     }
+                    self.refused.notify_waiters();
                 }
             }
             ClientEvent::Closed | ClientEvent::Draining => tracing::debug!(%event, "the connection to NATS is closing"),
             other => tracing::warn!(event = %other, "the connection to NATS changed"),
+        }
+    }
+
+    /// Waits for a [refusal](Self::refusal). The first poll must precede the request.
+    pub(crate) async fn wait_for_refusal(&self, subject: &str, since: Instant) -> String {
+        let mut next = std::pin::pin!(self.refused.notified());
+        loop {
+            next.as_mut().await;
+            next.set(self.refused.notified());
+            if let Some(why) = self.refusal(subject, since) {
+                return why;
+            }
         }
     }
 

@@ -194,13 +194,15 @@ impl Link {
         let started = Instant::now();
         // The client's own timeout does not cover sending, which can block indefinitely while it is disconnected.
         let request = Request::new().headers(headers).payload(payload).timeout(None);
-        let error = match timeout(REQUEST_TIMEOUT, self.client.send_request(subject.to_owned(), request)).await {
+        let reply = tokio::select! {
+            biased;
+            why = self.health.wait_for_refusal(subject, started) => return Attempt::Permanent(why),
+            reply = timeout(REQUEST_TIMEOUT, self.client.send_request(subject.to_owned(), request)) => reply,
+        };
+        let error = match reply {
             Ok(Ok(reply)) => return parse_ack(&reply.payload),
             Ok(Err(error)) => error,
-            Err(_) => {
-                let timed_out = || Attempt::Transient("timed out waiting for the publish acknowledgement".to_owned());
-                return self.health.refusal(subject, started).map_or_else(timed_out, Attempt::Permanent);
-            }
+            Err(_) => return Attempt::Transient("timed out waiting for the publish acknowledgement".to_owned()),
         };
         let cause = format_error_chain(&error);
         match error.kind() {

@@ -20,7 +20,7 @@ pub(super) use self::indexer::Indexer;
 pub use self::keys::OpenIntent;
 pub(super) use self::keys::OpenIntents;
 use super::reader::read_verified;
-use super::{Entry, Journal, JournalError, Record, RecordPosition};
+use super::{Entry, Journal, JournalError, Record, RecordKind, RecordPosition};
 
 #[derive(Default)]
 pub(super) struct Index(Mutex<State>);
@@ -96,6 +96,19 @@ impl Journal {
         .await
     }
 
+    /// The last intent of a reversible action and the evidence after it, or nothing. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub async fn read_for_undo(&self, decision: &str, scan: &str) -> Result<Vec<Record>, JournalError> {
+        let read = || {
+            let found = self.index.find(&self.path, &keys::prefix_for_undo(decision, scan))?;
+            let positions: BTreeMap<_, _> = found.into_iter().map(|(_, position)| (position.at, position)).collect();
+            positions.into_values().filter_map(|position| read_verified(&self.path, position).transpose()).collect()
+        };
+        let mut records: Vec<Record> = self.look_up(read).await?;
+        let intent = records.iter().rposition(|record| record.kind == RecordKind::Intent);
+        Ok(records.split_off(intent.unwrap_or(records.len())))
+    }
+
     /// The actions of a scan that have an outcome.
     ///
     /// # Errors
@@ -105,7 +118,8 @@ impl Journal {
         Ok(found.iter().filter_map(|(key, _)| keys::action_of_key(key)).collect())
     }
 
-    /// Whether the log already has this outcome, notice, scan report or recovery outcome. False for other kinds.
+    /// Whether the log already has this outcome, notice, scan report, recovery outcome or received record.
+    /// False for any other entry.
     ///
     /// # Errors
     /// If the log is damaged or cannot be read.

@@ -6,8 +6,9 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use trimtab_events::internal::record::{Merged, Triggered};
 use trimtab_events::internal::{FromJson, measured_bytes};
-use trimtab_events::{Outcome, Reason};
+use trimtab_events::{Outcome, Reason, Verdict};
 
 use crate::journal::{Record, RecordKind};
 
@@ -79,6 +80,21 @@ pub fn target_of(record: &Record) -> Option<&str> {
 /// The data of `disk compact` in an intent, an outcome or a note.
 pub fn compaction_of(record: &Record) -> Option<CompactionView<'_>> {
     record.body.get("compaction").filter(|data| data.is_object()).map(CompactionView)
+}
+
+/// How a record reached this log, if it was published by another process or worker.
+pub fn received_of(record: &Record) -> Option<ReceivedView<'_>> {
+    record.body.get("received").map(ReceivedView)
+}
+
+/// The copy of an executor's records in a note. The audit worker has checked its signature.
+pub fn action_copy_of(record: &Record) -> Option<ActionCopyView<'_>> {
+    record.body.get("action").filter(|_| record.kind == RecordKind::Note).map(ActionCopyView)
+}
+
+/// Whether any system can undo an action with the verdict of this name.
+pub fn is_reversible(verdict: &str) -> bool {
+    [Verdict::Consume, Verdict::DeleteSubscription, Verdict::DeleteOrphan].iter().any(|one| one.name() == verdict)
 }
 
 /// The name of a kind in the log.
@@ -201,7 +217,16 @@ views! {
     /// What an action saved before it continued.
     EvidenceView { scan: ScanRefView<'a>; evidence: CandidateView<'a>; }
     /// A note.
-    NoteView { says: &'a str; segment: SegmentView<'a>; }
+    NoteView { says: &'a str; segment: SegmentView<'a>; trigger: Option<Triggered>; merge: Option<Merged>; }
+    /// The event that carried a record. Its sender chose `source` and `sent_ms`.
+    ReceivedView { event, source: &'a str; sent_ms: Option<i64>; }
+    /// An `ActionCopy`.
+    ActionCopyView {
+        intended_ms: Option<i64>;
+        intent: IntentView<'a>;
+        evidence: Option<Vec<Value>>;
+        outcome: OutcomeView<'a>;
+    }
     /// The place of a segment in its chain.
     SegmentView { offset: Option<u64>; previous: &'a str; }
     /// A `Candidate`, or evidence in the target's own format.

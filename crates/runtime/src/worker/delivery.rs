@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tracing::{Instrument, Span, debug, error, field, info_span, warn};
-use trimtab_bus::{BusError, Delivery};
+use trimtab_bus::{BusError, Delivery, Role};
 use trimtab_events::Event;
 use trimtab_events::internal::Message;
 use trimtab_target_api::Class;
@@ -124,27 +124,29 @@ impl DeliveryHandler {
     }
 }
 
-/// The span for handling one event. A page of candidates is only linked to its producer, because each candidate has its
-/// own trace.
+/// The span for handling one event, a child of the span that published it.
 fn process_span(role: &'static str, event: &Event, tries: u64) -> Span {
-    let span = info_span!(
-        "process",
-        otel.name = format!("process {}", short_event_type(&event.kind)),
-        otel.kind = "consumer",
-        otel.status_code = field::Empty,
-        messaging.system = "trimtab",
-        messaging.operation.type = "process",
-        messaging.operation.name = "process",
-        messaging.destination.template = short_event_type(&event.kind),
-        messaging.message.id = event.id,
-        trimtab.role = role,
-        trimtab.subject = event.subject,
-        trimtab.tries = tries,
-    );
-    if event.kind.contains(".candidate.") {
-        telemetry::link(&span, &event.trace());
-    } else {
-        telemetry::follow(&span, &event.trace());
+    macro_rules! span_with {
+        ($($fields:tt)*) => {
+            info_span!(
+                "process",
+                otel.name = format!("process {}", short_event_type(&event.kind)),
+                otel.kind = "consumer",
+                otel.status_code = field::Empty,
+                messaging.system = "trimtab",
+                messaging.operation.type = "process",
+                messaging.operation.name = "process",
+                messaging.destination.template = short_event_type(&event.kind),
+                messaging.message.id = event.id,
+                trimtab.role = role,
+                trimtab.subject = event.subject,
+                trimtab.tries = tries,
+                $($fields)*
+            )
+        };
     }
+    // A target traces its reads only below a span that declares this field.
+    let span = if role == Role::Executor.name() { span_with!(trimtab.decision = event.id) } else { span_with!() };
+    telemetry::follow(&span, &event.trace());
     span
 }

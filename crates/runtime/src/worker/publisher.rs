@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use trimtab_bus::{Bus, Published};
+use trimtab_events::internal::Message;
 use trimtab_events::{Body, Event};
 
 use super::{Failure, Worker};
@@ -34,7 +35,7 @@ impl Publisher {
     /// If the event cannot be stored.
     pub async fn emit(&self, event: &Event) -> Result<Published, Failure> {
         let Some(audit) = &self.audit else { return Ok(self.bus.publish(event).await?) };
-        if let notice @ Body::Notice(_) = event.body()? {
+        if let Message::V1(notice @ Body::Notice(_)) = event.message()? {
             audit.handle(event, notice, self).await?;
         }
         Ok(Published::Stored)

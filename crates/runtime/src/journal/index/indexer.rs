@@ -7,7 +7,7 @@ use serde_json::Value;
 use tracing::{info, warn};
 
 use super::database::{self, Checkpoint, Database, DatabaseError};
-use super::keys::key_of_record;
+use super::keys::{key_for_undo, key_of_record};
 use super::{Index, State};
 use crate::journal::reader::read_head_at;
 use crate::journal::segments::{self, ChainPosition};
@@ -128,9 +128,10 @@ impl Indexer {
     /// Adds a record that is on disk.
     pub(in crate::journal) fn add(&self, kind: RecordKind, id: &str, body: &Value, position: RecordPosition) {
         if self.is_complete {
-            let key = key_of_record(kind, id, body);
+            let event = AuditEvent::decode(kind, body);
+            let key = key_of_record(kind, id, body).or_else(|| key_for_undo(event, id, position));
             let mut state = self.index.0.lock();
-            state.open.add(AuditEvent::decode(kind, body), position);
+            state.open.add(event, position);
             state.recent.extend(key.map(|key| (key, position)));
         }
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trimtab_target_api::internal::is_same_cluster;
 
-use crate::journal::views::{AuditEvent, OutcomeView};
+use crate::journal::views::{AuditEvent, OutcomeView, is_reversible};
 use crate::journal::{RecordKind, RecordPosition, key_of_recovery};
 
 /// The key that identifies a record among those that must be written only once. Each part ends with a newline, so the
@@ -22,8 +22,26 @@ pub(super) fn key_of_record(kind: RecordKind, id: &str, body: &Value) -> Option<
         RecordKind::Scan => Some(format!("scan\n{id}\n")),
         RecordKind::Notice => Some(format!("notice\n{id}\n")),
         RecordKind::Recovery => Some(format!("recovery\n{}\n", key_of_recovery(body))),
-        _ => None,
+        _ => {
+            // An unsigned record must not pass for the duplicate of a signed one.
+            let is_signed = kind == RecordKind::Note && body.get("action").is_some();
+            Some(format!("received\n{is_signed}\n{}\n", body["received"]["event"].as_str()?))
+        }
     }
+}
+
+/// The key of a record that an undo may need. An action can have several.
+pub(super) fn key_for_undo(event: AuditEvent<'_>, decision: &str, position: RecordPosition) -> Option<String> {
+    let is_needed = match event {
+        AuditEvent::Intent(intent) => is_reversible(intent.decision().verdict()),
+        other => matches!(other, AuditEvent::Evidence(_)),
+    };
+    let scan = event.scan().filter(|_| is_needed)?;
+    Some(format!("{}{}\n", prefix_for_undo(decision, scan), position.at))
+}
+
+pub(super) fn prefix_for_undo(decision: &str, scan: &str) -> String {
+    format!("undo\n{scan}\n{decision}\n")
 }
 
 pub(super) fn prefix_of_scan(scan: &str) -> String {
