@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use trimtab_events::names::Naming;
 use trimtab_events::{Reason, STORAGE, Status};
 use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, target_of};
 use trimtab_runtime::journal::{self, JournalError, Record};
+
+pub use crate::received::{entry_for_record, remove_copies};
+pub use crate::search::{Found, find_records, is_cause, sources_of};
 
 /// The status of an action that has an intent but no outcome. Released JSON value.
 pub const IN_PROGRESS: &str = "under way";
@@ -87,19 +89,4 @@ impl Action {
             self.bytes = compaction.expected().freed_bytes().filter(|_| self.status == Status::Done.name());
         }
     }
-}
-
-/// The records with this id, trace id or subject, in time order. A subject needs no scheme.
-pub fn find_records(files: &[PathBuf], name: &str) -> Result<Vec<Record>, JournalError> {
-    let mut found = Vec::new();
-    for file in files {
-        journal::read(file, |record| {
-            let is_subject = record.subject == name || Naming::split(&record.subject).1 == name;
-            if record.id == name || is_subject || (!name.is_empty() && record.trace_id == name) {
-                found.push(record);
-            }
-        })?;
-    }
-    found.sort_by_key(|record| (record.at_ms, record.seq));
-    Ok(found)
 }

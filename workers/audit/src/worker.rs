@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_bus::Role;
+use trimtab_events::internal::Message;
 use trimtab_events::{Body, Event};
 use trimtab_runtime::journal::{Entry, Journal, JournalError};
 use trimtab_runtime::metrics::Metrics;
@@ -16,6 +17,7 @@ use trimtab_target_api::Class;
 
 use crate::entry::entry_for_event;
 use crate::notify::Notifier;
+use crate::received::entry_for_record;
 
 /// The worker that writes outcomes, notices and scan reports to the audit log.
 pub struct Audit {
@@ -59,6 +61,25 @@ impl Audit {
 impl Worker for Audit {
     fn role(&self) -> Role {
         Role::Audit
+    }
+
+    fn handle_message<'a>(
+        &'a self,
+        event: &'a Event,
+        message: Message,
+        publisher: &'a Publisher,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        async move {
+            match message {
+                Message::V1(body) => self.handle(event, body, publisher).await,
+                Message::Record(record) => self.write_once(entry_for_record(event, &record, &self.trusted)?).await,
+                _ => Err(Failure::new(
+                    Class::Invalid,
+                    format!("the audit worker does not handle events of type {:?}", event.kind),
+                )),
+            }
+        }
+        .boxed()
     }
 
     fn handle<'a>(

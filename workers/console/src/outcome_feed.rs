@@ -43,11 +43,14 @@ mod over_nats {
     use std::time::Duration;
 
     use trimtab_bus::{JetStream, ResultsCursor};
+    use trimtab_events::internal::Message;
+    use trimtab_events::internal::record::PublishedRecord;
     use trimtab_events::{Body, Event};
     use trimtab_target_api::Class;
 
     use super::Console;
     use trimtab_audit::entry_for_event;
+    use trimtab_audit::internal::entry_for_record;
     use trimtab_runtime::journal::{Entry, Record};
     use trimtab_runtime::sign::Trusted;
     use trimtab_runtime::worker::Failure;
@@ -110,7 +113,12 @@ mod over_nats {
         fn index_event(&self, event: &Event, trusted: &Trusted) -> Result<(), Failure> {
             let recovery = &*event.kind == "dev.trimtab.recovery.outcome.v1";
             let target = &self.parts.target;
-            let is_own = if recovery { self.audit_index.claim_recoveries(target) } else { event.target == *target };
+            // The record of a protection or a confirmation can travel under any target of its process.
+            let is_own = if recovery || event.kind == PublishedRecord::KIND && self.filter.is_some() {
+                self.audit_index.claim_recoveries(target)
+            } else {
+                event.target == *target
+            };
             if !is_own {
                 return Ok(());
             }
@@ -122,7 +130,14 @@ mod over_nats {
                 self.update_feed_status(|feed| feed.unsigned += 1);
                 return Ok(());
             }
-            let Ok(body) = event.body() else { return Ok(()) };
+            let body = match event.message() {
+                Ok(Message::V1(body)) => body,
+                Ok(Message::Record(record)) if !matches!(*record, PublishedRecord::Action(_)) => {
+                    let entry = entry_for_record(event, &record, trusted);
+                    return entry.map_or(Ok(()), |entry| self.index_entry(entry, event.time.as_millisecond()));
+                }
+                _ => return Ok(()),
+            };
             let Some((_, entry)) = entry_for_event(event, &body, String::new())? else { return Ok(()) };
             let at_ms = match &body {
                 Body::Outcome(outcome) => outcome.ended_ms,
@@ -131,6 +146,10 @@ mod over_nats {
                 Body::Notice(notice) => notice.at_ms,
                 _ => event.time.as_millisecond(),
             };
+            self.index_entry(entry, at_ms)
+        }
+
+        fn index_entry(&self, entry: Entry, at_ms: i64) -> Result<(), Failure> {
             let Entry { kind, id, subject, trace_id, body } = entry;
             self.audit_index.add_remote_record(&Record { seq: 0, at_ms, kind, id, subject, trace_id, body })
         }

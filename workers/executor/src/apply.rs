@@ -16,9 +16,9 @@ pub use crate::compat::carry_out;
 /// Retries after a transient error. The delay doubles each time, for 30 s in total.
 const MAX_RETRIES: u32 = 4;
 
-/// Starts the trace of an approved plan.
+/// The span of an approved plan.
 pub fn plan_span(plan: Uuid) -> Span {
-    info_span!(parent: None, "approved", otel.name = "approved plan", trimtab.scan = %plan, trimtab.by = field::Empty)
+    info_span!("approved", otel.name = "approved plan", trimtab.scan = %plan, trimtab.by = field::Empty)
 }
 
 /// Starts the trace of one action, with a link to the current span, which is the plan's. One trace for a whole plan

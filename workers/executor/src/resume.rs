@@ -1,6 +1,7 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, info_span};
 use trimtab_events::internal::load::{LoadFacts, ReaderRisk};
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Loaded, Outcome, Status, Verdict};
 use trimtab_policy::internal::Circumstances;
@@ -35,7 +36,9 @@ impl Executor {
                 continue;
             }
             let _claim = self.intents.guard(key);
-            self.close_open_intent(key, publisher).await?;
+            let (decision, scan) = key.split_once('/').unwrap_or_default();
+            let span = info_span!(parent: None, "resume", trimtab.decision = decision, trimtab.scan = scan);
+            self.close_open_intent(key, publisher).instrument(span).await?;
         }
         Ok(open.len())
     }

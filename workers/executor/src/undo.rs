@@ -1,5 +1,6 @@
 //! Reverses an action, using its records in the audit log.
 
+mod copy;
 mod past_action;
 mod report;
 
@@ -14,6 +15,7 @@ use trimtab_policy::internal::load::describe_effects;
 use trimtab_policy::{Context, Policy};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
 use trimtab_target_api::internal::last_check::LastCheck;
@@ -113,7 +115,8 @@ impl Reversal<'_> {
 
     async fn write(&self, kind: RecordKind, body: Value) -> Result<(), JournalError> {
         let Decision { id, subject, .. } = &self.action.undo.decision;
-        let entry = Entry { kind, id: id.to_string(), subject: subject.clone(), trace_id: String::new(), body };
+        let trace_id = telemetry::trace_id(&tracing::Span::current());
+        let entry = Entry { kind, id: id.to_string(), subject: subject.clone(), trace_id, body };
         self.journal.write(entry).await.map(drop)
     }
 }

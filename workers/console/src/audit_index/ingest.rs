@@ -2,7 +2,7 @@
 
 use rusqlite::{Connection, OptionalExtension, Params, params};
 use trimtab_events::STORAGE;
-use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, RecoveryView, kind_name, target_of};
+use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, RecoveryView, kind_name, received_of, target_of};
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
@@ -84,14 +84,17 @@ pub(super) fn index_record(
     let event = AuditEvent::of(record);
     let (scan, target) = (event.scan().unwrap_or_default(), target_of(record).unwrap_or_default());
     let own_scan = if matches!(kind, RecordKind::Scan | RecordKind::Approve) { id } else { scan };
-    if !target.is_empty() && !own_scan.is_empty() {
+    // A received record is unsigned. It appears in timelines, but approves no plan and assigns no scan to a target.
+    let is_received = received_of(record).is_some();
+    let kind = if is_received { "received".to_owned() } else { kind_name(*kind) };
+    if !is_received && !target.is_empty() && !own_scan.is_empty() {
         execute(db, "INSERT OR IGNORE INTO scan_targets VALUES (?1, ?2)", [target, own_scan])?;
     }
     let copy = place.is_none().then(|| serde_json::to_string(record)).transpose().map_err(index_failure)?;
     let (at, length) = place.map_or((0, 0), |place| (place.at as i64, place.length as i64));
     let sql = "INSERT INTO records (at_ms, kind, ref, scan, subject, trace, file, at, length, body, target) \
                VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)";
-    execute(db, sql, params![at_ms, kind_name(*kind), id, scan, subject, trace_id, file, at, length, copy, target])?;
+    execute(db, sql, params![at_ms, kind, id, scan, subject, trace_id, file, at, length, copy, target])?;
 
     let (begun_ms, verdict, predicted) = match event {
         AuditEvent::Intent(intent) => (None, intent.decision().verdict(), intent.decision().bytes()),

@@ -2,11 +2,13 @@
 
 mod steps;
 
+use std::collections::HashSet;
+
 use schemars::JsonSchema;
 use serde::Serialize;
+use trimtab_audit::internal::{is_cause, remove_copies, sources_of};
 use trimtab_events::Reason;
-use trimtab_runtime::internal::audit::AuditEvent;
-use trimtab_runtime::journal::{Record, RecordKind};
+use trimtab_runtime::journal::Record;
 use trimtab_runtime::worker::Failure;
 
 use crate::Console;
@@ -78,16 +80,18 @@ impl Console {
                 if cut {
                     found.remove(0);
                 }
-                // Approvals, confirmations and stops are recorded under the ID of the scan or plan.
-                let mut scans: Vec<String> =
-                    found.iter().filter_map(|(record, _)| AuditEvent::of(record).scan().map(str::to_owned)).collect();
-                scans.sort();
-                scans.dedup();
-                for scan in scans.iter().filter(|scan| **scan != what) {
-                    let more = records.records_about(filter.as_ref(), scan, 50)?;
-                    let allowed = [RecordKind::Approve, RecordKind::Confirm, RecordKind::Stop];
-                    found.extend(more.into_iter().filter(|(record, _)| allowed.contains(&record.kind)));
+                // Triggers, approvals and stops are recorded under the ID of the scan or plan.
+                let mut pending = Vec::from_iter(found.iter().flat_map(|(record, _)| sources_of(record)));
+                let mut visited = HashSet::from([what.clone()]);
+                while let Some(scan) = pending.pop().filter(|_| visited.len() <= 2 * MAX_TIMELINE_RECORDS) {
+                    if visited.insert(scan.clone()) {
+                        let mut more = records.records_about(filter.as_ref(), &scan, 50)?;
+                        more.retain(|one| is_cause(&one.0) && !found.contains(one));
+                        pending.extend(more.iter().flat_map(|(record, _)| sources_of(record)));
+                        found.extend(more);
+                    }
                 }
+                remove_copies(&mut found, |(record, _)| record);
                 let item = match &index {
                     Some(index) => match index.find_item(&what)? {
                         Some(id) => index.item(id)?.map(|(item, _)| item),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use trimtab_events::{Status, Verdict};
-use trimtab_runtime::internal::audit::{AuditEvent, IntentView, compaction_of};
+use trimtab_runtime::internal::audit::{AuditEvent, IntentView, action_copy_of, compaction_of};
 use trimtab_runtime::journal::{self, Record, Tail};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
@@ -55,11 +55,12 @@ fn list_audit_logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 pub(crate) fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {
-    let (verdict, within_s) = match AuditEvent::of(record) {
+    let event = action_copy_of(record).map_or(AuditEvent::of(record), |copy| AuditEvent::Intent(copy.intent()));
+    let (verdict, within_s) = match event {
         AuditEvent::Intent(intent) if is_of_cluster(intent, cluster) => {
             (intent.decision().verdict(), intent.decision().orphan().collected_within_s())
         }
-        // The audit worker's log has only outcomes.
+        // The audit worker's log can lack the intent.
         AuditEvent::Outcome(outcome) if outcome.status() != Status::Skipped.name() => (outcome.verdict(), None),
         _ => return None,
     };

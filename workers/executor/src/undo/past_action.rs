@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use serde_json::Value;
-use trimtab_events::{Outcome, Status};
-use trimtab_runtime::internal::audit::{AuditEvent, IntentView, OutcomeView};
+use trimtab_events::{Outcome, Status, Verdict};
+use trimtab_runtime::internal::audit::{
+    ActionCopyView, AuditEvent, EvidenceView, IntentView, OutcomeView, action_copy_of, is_reversible, received_of,
+};
 use trimtab_runtime::journal::{self, JournalError};
 use trimtab_target_api::Undo;
 use uuid::Uuid;
@@ -41,6 +43,12 @@ pub enum NoAction {
          undo it with the release that ran it"
     )]
     Unreadable(Uuid),
+    #[error("action {0} has the verdict {1}, which cannot be undone")]
+    Final(Uuid, Verdict),
+    #[error(
+        "the audit log has only the outcome of action {0}; give --file with the log of executor {1:?} that has its intent"
+    )]
+    OnlyOutcome(Uuid, String),
 }
 
 /// An intent and the records that follow it. Every scan or plan that repeats a decision can add one.
@@ -66,6 +74,19 @@ impl Attempt {
             cluster: intent.cluster().map(str::to_owned),
             fingerprint: intent.fingerprint().unwrap_or_default(),
         }
+    }
+
+    fn of_copy(copy: ActionCopyView<'_>) -> Attempt {
+        let mut attempt = Attempt::new(copy.intended_ms().unwrap_or(i64::MAX), copy.intent());
+        copy.evidence().iter().flatten().for_each(|body| attempt.add(AuditEvent::Evidence(EvidenceView(body))));
+        attempt.add(AuditEvent::Outcome(copy.outcome()));
+        attempt
+    }
+
+    /// Whether `other` is the outcome of this attempt, or of an earlier one.
+    fn covers(&self, other: &Outcome) -> bool {
+        let ended_ms = self.outcome.as_ref().and_then(|own| OutcomeView(own).ended_ms());
+        self.may_have_effect() && ended_ms.is_none_or(|own| own >= other.ended_ms)
     }
 
     fn add(&mut self, event: AuditEvent<'_>) {
@@ -100,7 +121,7 @@ impl PastAction {
     /// Searches the files of an audit log for the last attempt that may have had an effect, or else the last one.
     pub fn find(files: &[PathBuf], decision: Uuid) -> Result<Result<PastAction, NoAction>, JournalError> {
         let id = decision.to_string();
-        let (mut attempts, mut not_started, mut is_compaction) = (Vec::new(), None, false);
+        let (mut attempts, mut lone_outcomes, mut is_compaction) = (Vec::new(), Vec::<Outcome>::new(), false);
         for file in files {
             // An executor writes all records of an attempt to its own file.
             let mut own: Vec<Attempt> = Vec::new();
@@ -108,26 +129,34 @@ impl PastAction {
                 if record.id != id {
                     return;
                 }
+                // Any user of the bus can have sent the other received records.
+                if received_of(&record).is_some() {
+                    return attempts.extend(action_copy_of(&record).map(Attempt::of_copy));
+                }
                 is_compaction |= is_compaction_record(&record);
                 let event = AuditEvent::of(&record);
                 match (event, own.iter_mut().rfind(|attempt| attempt.scan.as_deref() == event.scan())) {
                     (AuditEvent::Intent(intent), _) => own.push(Attempt::new(record.at_ms, intent)),
                     (_, Some(attempt)) => attempt.add(event),
-                    (AuditEvent::Outcome(logged), None) => {
-                        not_started =
-                            logged.parse::<Outcome>().filter(|one| one.before.is_none()).map(|one| one.status);
-                    }
+                    (AuditEvent::Outcome(logged), None) => lone_outcomes.extend(logged.parse()),
                     _ => {}
                 }
             })?;
             attempts.extend(own);
         }
-        Ok(match attempts.into_iter().max_by_key(|attempt| (attempt.may_have_effect(), attempt.at_ms)) {
+        let last = attempts.into_iter().max_by_key(|attempt| (attempt.may_have_effect(), attempt.at_ms));
+        // The records of an earlier attempt would restore an outdated state.
+        let uncovered = lone_outcomes.iter().rfind(|one| {
+            matches!(one.status, Status::Done | Status::Pending) && !last.as_ref().is_some_and(|last| last.covers(one))
+        });
+        Ok(match (uncovered, last) {
             _ if is_compaction => Err(NoAction::Compaction(decision)),
-            Some(attempt) => attempt.into_action(decision),
-            None => {
-                Err(not_started.map_or(NoAction::NotFound(decision), |status| NoAction::NotStarted(decision, status)))
-            }
+            (Some(one), _) if !is_reversible(one.verdict.name()) => Err(NoAction::Final(decision, one.verdict)),
+            (Some(one), _) => Err(NoAction::OnlyOutcome(decision, one.executor.clone())),
+            (None, Some(attempt)) => attempt.into_action(decision),
+            (None, None) => Err(lone_outcomes
+                .last()
+                .map_or(NoAction::NotFound(decision), |one| NoAction::NotStarted(decision, one.status))),
         })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use trimtab_events::internal::{count, show_freed};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::internal::audit::{AuditEvent, IntentView, OutcomeView, StateView, compaction_of};
+use trimtab_runtime::internal::audit::{AuditEvent, IntentView, OutcomeView, StateView, compaction_of, received_of};
 use trimtab_runtime::journal::{Record, RecordKind};
 
 use super::{Fact, Step};
@@ -136,7 +136,7 @@ fn steps(terms: Terms, record: &Record, intended_ms: Option<i64>) -> Vec<Step> {
         AuditEvent::Note(note) => step("noted", note.says()),
         AuditEvent::Unknown(_) => step("noted", "the record has an unknown format; see `trimtab audit show`"),
     };
-    vec![only]
+    vec![only.optional("sent by", received_of(record).map(|event| event.source()))]
 }
 
 fn intent_steps(terms: Terms, record: &Record, intent: IntentView<'_>) -> Vec<Step> {
