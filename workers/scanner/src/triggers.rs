@@ -1,6 +1,7 @@
 //! Requests scans: for the timer, the command line, NATS and HTTP requests, alerts, and revisits that are due.
 
-mod request;
+pub(crate) mod request;
+pub(crate) mod trail;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Bus;
+use trimtab_events::internal::cause::Cause;
+use trimtab_events::internal::record::{PublishedRecord, Triggered};
 use trimtab_events::{Event, ScanRequest, Scope, Trace, Trigger};
 use trimtab_runtime::clock::{Clock, timestamp};
-use trimtab_runtime::worker::{Failure, source};
+use trimtab_runtime::worker::{Failure, Publisher, source};
 use trimtab_state::scans::Scans;
 use trimtab_target_api::{Class, TargetError};
 use uuid::Uuid;
@@ -72,6 +75,8 @@ pub struct Triggers {
     source: String,
     ids: Arc<dyn Fn() -> Uuid + Send + Sync>,
     check_scope: ScopeCheck,
+    /// The user of this process. Set if requests are recorded in the audit log.
+    audited_as: Option<String>,
 }
 
 impl Triggers {
@@ -85,6 +90,7 @@ impl Triggers {
             source,
             ids,
             check_scope: Arc::new(trimtab_target_api::pulsar::scope::check_scope),
+            audited_as: None,
         }
     }
 
@@ -103,11 +109,25 @@ impl Triggers {
         Triggers { ids: Arc::new(ids), ..self }
     }
 
+    /// Sends the cause of each request to the audit worker. `user` runs this process. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub fn audited(self, user: String) -> Triggers {
+        Triggers { audited_as: Some(user), ..self }
+    }
+
     /// Requests a scan and returns its id.
     ///
     /// # Errors
     /// When the scope is not valid, or the request could not be stored.
     pub async fn scan(&self, scope: Scope, trigger: Trigger) -> Result<Uuid, Failure> {
+        let by = self.audited_as.clone().filter(|_| trigger == Trigger::Cli);
+        self.scan_for(scope, Cause::of(trigger, by), &Trace::default()).await
+    }
+
+    /// [`Triggers::scan`] with a cause. Continues `parent`, or else the current span. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub async fn scan_for(&self, scope: Scope, cause: Cause, parent: &Trace) -> Result<Uuid, Failure> {
+        let trigger = cause.trigger();
         // Reject an invalid scope here, where the requester sees the error. A scanner could only dead-letter it.
         if matches!(trigger, Trigger::Cli | Trigger::Http | Trigger::Alert | Trigger::Nats) {
             check_lengths(&scope)?;
@@ -116,11 +136,19 @@ impl Triggers {
         let id = (self.ids)();
         let shown = scope.to_string();
         let body = ScanRequest { id, target: self.target.clone(), scope, trigger };
-        let trace: Trace = trimtab_runtime::telemetry::trace_of(&tracing::Span::current());
+        let span = trail::trigger_span(id, &self.target, &shown, &cause, parent);
+        let trace = trimtab_runtime::telemetry::trace_of(&span);
         let now = timestamp(self.clock.now_ms());
         let event = Event::new(id.to_string(), &self.source, &self.target, now, trace, body)
             .map_err(|e| Failure::new(Class::Invalid, format!("the scope is too large: {e}; request several scans")))?;
-        info!(scan = %id, scope = %shown, ?trigger, "scan requested");
+        info!(scan = %id, scope = %shown, ?trigger, %cause, "scan requested");
+        // First, so that a crash leaves no scan without its cause.
+        if self.audited_as.is_some() {
+            let record = PublishedRecord::Trigger(Triggered { scan: id, scope: shown, cause });
+            let record = record.to_event(&self.source, &self.target, now, event.trace());
+            trail::publish_record(&format!("the trigger of scan {id}"), record, &Publisher::new(self.bus.clone()))
+                .await;
+        }
         self.bus.publish(&event).await?;
         Ok(id)
     }

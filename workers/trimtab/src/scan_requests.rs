@@ -1,12 +1,17 @@
 //! Answers scan requests that arrive as NATS requests.
 
 use futures::StreamExt;
+use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
-use trimtab_events::Trigger;
-use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets};
+use tracing::{Instrument, debug_span, warn};
+use trimtab_events::internal::cause::Cause;
+use trimtab_runtime::internal::follow_caller;
+use trimtab_runtime::telemetry;
+use trimtab_scanner::internal::{BY_HEADER, caller_name, request_scans};
+use trimtab_scanner::triggers::Triggers;
 
-/// The subject for scan requests. The body is a scope as JSON, or empty for a full scan. The reply has the scan's id.
+/// The subject for scan requests. The body is a scope as JSON, an Alertmanager notification, or empty for a full scan.
+/// The reply has the ids of the scans.
 pub const REQUEST_SUBJECT: &str = "trimtab.scan.request";
 
 /// Answers the requests on `subject` with a scan of each of `targets` that the scope fits.
@@ -26,22 +31,27 @@ pub(crate) async fn answer_requests_on(
             request = requests.next() => request,
         };
         let Some(request) = request else { return };
-        let result = match parse_scopes(&request.payload) {
-            Ok((scopes, _)) => {
-                let scope = scopes.into_iter().next().unwrap_or_default();
-                scan_targets(&targets, &scope, Trigger::Nats).await
-            }
-            Err(e) => Err(e),
-        };
-        let answer = match result {
-            Ok(ids) if targets.len() > 1 => serde_json::json!({ "scan": ids.first(), "scans": ids }),
-            Ok(ids) => serde_json::json!({ "scan": ids.first() }),
-            Err(e) => serde_json::json!({ "error": e.to_string() }),
-        };
+        let answer = answer(&request, &targets).await;
         if let Some(reply) = request.reply
             && let Err(e) = client.publish(reply, answer.to_string().into()).await
         {
             warn!(error = %e, "cannot reply to a scan request");
         }
+    }
+}
+
+async fn answer(request: &async_nats::Message, targets: &[Triggers]) -> Value {
+    // NATS keeps the case of header names, and Go's propagators capitalise them.
+    let header = |wanted: &str| {
+        let (_, values) =
+            request.headers.as_ref()?.iter().find(|(name, _)| name.to_string().eq_ignore_ascii_case(wanted))?;
+        Some(values.first()?.as_str().to_owned())
+    };
+    let span = debug_span!("request", otel.name = %request.subject, otel.kind = "server");
+    follow_caller(&span, header);
+    let caller = Cause::Nats { by: header(BY_HEADER).as_deref().map(caller_name) };
+    match request_scans(targets, &request.payload, &caller).instrument(span.clone()).await {
+        Ok(ids) => json!({ "scan": ids.first(), "scans": ids, "trace_id": telemetry::trace_id(&span) }),
+        Err(e) => json!({ "error": e.to_string() }),
     }
 }

@@ -1,5 +1,6 @@
 //! Builds a process's target, bus, store and audit log from the configuration.
 
+mod audit_trail;
 mod bookies;
 mod metadata;
 #[cfg(feature = "nats")]
@@ -16,6 +17,7 @@ mod tls;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use trimtab_bus::internal::RecordSink;
 use trimtab_bus::{Bus, BusError, BusOptions, InProcess, SqliteStore, Store};
 use trimtab_events::secret::SecretUrl;
 use trimtab_runtime::clock::Clock;
@@ -23,6 +25,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::timers;
 use trimtab_scanner::triggers::ScopeCheck;
 
+pub(crate) use self::audit_trail::user_name;
 pub(crate) use self::bookies::{CONCURRENT_BOOKIES, connect_bookies};
 pub(crate) use self::systems::ConnectedTarget;
 pub(crate) use self::systems::bookkeeper::{ledger_inventory, ledger_options};
@@ -83,6 +86,7 @@ pub(crate) fn host_name() -> String {
 pub(crate) struct Backends {
     pub(crate) bus: Arc<dyn Bus>,
     pub(crate) store: Arc<dyn Store>,
+    records: Option<Arc<dyn RecordSink>>,
     #[cfg(feature = "nats")]
     pub(crate) nats: Option<Arc<trimtab_bus::JetStream>>,
     #[cfg(feature = "nats")]
@@ -188,6 +192,7 @@ pub(crate) async fn open_store_only(
         return Ok(Backends {
             bus: Arc::new(InProcess::new(bus_options(config))),
             store: Arc::new(open_local_store(config, access)?),
+            records: None,
             #[cfg(feature = "nats")]
             nats: None,
             #[cfg(feature = "nats")]

@@ -1,9 +1,47 @@
-//! Parses scan requests from HTTP, NATS and Alertmanager.
+//! Parses and submits scan requests from HTTP, NATS and Alertmanager.
 
 use serde::Deserialize;
-use trimtab_events::{Scope, Trigger};
+use trimtab_events::internal::cause::{self, Cause};
+use trimtab_events::{Scope, Trace, Trigger};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
+use uuid::Uuid;
+
+use super::{Triggers, targets_for_scope};
+
+/// The HTTP or NATS header in which a caller can give its name.
+pub const BY_HEADER: &str = "trimtab-by";
+
+/// The most alerts that the cause of one scan names.
+const MAX_ALERTS: usize = 20;
+
+/// Shortens a name that a caller chose, for spans and the audit log.
+pub fn caller_name(name: &str) -> String {
+    name[..name.floor_char_boundary(256)].to_owned()
+}
+
+/// Requests a scan for each scope in `body`, of each target that it fits. `caller` is the cause unless an alert is.
+/// Fails if there are scopes and none is valid.
+pub async fn request_scans(targets: &[Triggers], body: &[u8], caller: &Cause) -> Result<Vec<Uuid>, Failure> {
+    let (mut ids, mut invalid) = (Vec::new(), None);
+    for (scope, alerts) in parse_requests(body)?.0 {
+        let cause = if alerts.is_empty() { caller.clone() } else { Cause::Alert { alerts } };
+        match targets_for_scope(targets, &scope) {
+            Ok(fitting) => {
+                for target in fitting {
+                    ids.push(target.scan_for(scope.clone(), cause.clone(), &Trace::default()).await?);
+                }
+            }
+            // Alertmanager groups alerts, and does not repeat a refused notification.
+            Err(error) if cause.trigger() == Trigger::Alert => {
+                tracing::warn!(%cause, %error, "an alert starts no scan; check its labels");
+                invalid = Some(error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    invalid.filter(|_| ids.is_empty()).map_or(Ok(ids), Err)
+}
 
 /// Parses the body of an HTTP or NATS request, a scope or an Alertmanager notification, into the scopes to scan. An
 /// empty body means the whole target.
@@ -11,9 +49,17 @@ use trimtab_target_api::Class;
 /// # Errors
 /// When the body is neither of these.
 pub fn parse_scopes(body: &[u8]) -> Result<(Vec<Scope>, Trigger), Failure> {
+    let (requests, trigger) = parse_requests(body)?;
+    Ok((requests.into_iter().map(|(scope, _)| scope).collect(), trigger))
+}
+
+/// A scope, with the alerts that name it.
+type Request = (Scope, Vec<cause::Alert>);
+
+fn parse_requests(body: &[u8]) -> Result<(Vec<Request>, Trigger), Failure> {
     let invalid = |why: String| Failure::new(Class::Invalid, why);
     if body.iter().all(u8::is_ascii_whitespace) {
-        return Ok((vec![Scope::default()], Trigger::Http));
+        return Ok((vec![Request::default()], Trigger::Http));
     }
     let value: serde_json::Value =
         serde_json::from_slice(body).map_err(|e| invalid(format!("the body is not JSON: {e}")))?;
@@ -22,7 +68,7 @@ pub fn parse_scopes(body: &[u8]) -> Result<(Vec<Scope>, Trigger), Failure> {
     }
     if value.get("alerts").is_none() {
         let scope = serde_json::from_value(value).map_err(|e| invalid(format!("the body is not a scope: {e}")))?;
-        return Ok((vec![scope], Trigger::Http));
+        return Ok((vec![(scope, Vec::new())], Trigger::Http));
     }
     #[derive(Deserialize)]
     struct Notification {
@@ -33,15 +79,21 @@ pub fn parse_scopes(body: &[u8]) -> Result<(Vec<Scope>, Trigger), Failure> {
         #[serde(default)]
         status: String,
         #[serde(default)]
+        fingerprint: serde_json::Value,
+        #[serde(default)]
         labels: std::collections::BTreeMap<String, String>,
     }
     let notification: Notification = serde_json::from_value(value)
         .map_err(|e| invalid(format!("the body is not an Alertmanager notification: {e}")))?;
-    let mut scopes: Vec<Scope> = Vec::new();
+    let mut scopes: Vec<Request> = Vec::new();
     for alert in notification.alerts.iter().filter(|alert| alert.status == "firing") {
-        let scope = scope_of_labels(&alert.labels);
-        if let Some(scope) = scope.filter(|scope| !scopes.contains(scope)) {
-            scopes.push(scope);
+        let Some(scope) = scope_of_labels(&alert.labels) else { continue };
+        let name = alert.labels.get("alertname").map(|name| caller_name(name));
+        let alert = cause::Alert { name, fingerprint: alert.fingerprint.as_str().map(caller_name) };
+        match scopes.iter_mut().find(|(known, _)| *known == scope) {
+            Some((_, alerts)) if alerts.len() < MAX_ALERTS && !alerts.contains(&alert) => alerts.push(alert),
+            Some(_) => {}
+            None => scopes.push((scope, vec![alert])),
         }
     }
     Ok((scopes, Trigger::Alert))

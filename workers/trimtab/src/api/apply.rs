@@ -141,7 +141,7 @@ impl Client {
                     outcomes.push(Outcome::new(decision, *result));
                 }
             };
-            client.execute(&plan, Some(&by), &mut collect).await?;
+            client.execute(&plan, &by, &mut collect).await?;
             Ok(outcomes)
         })
     }
@@ -149,7 +149,7 @@ impl Client {
     pub(crate) async fn execute(
         &self,
         plan: &Plan,
-        by: Option<&str>,
+        by: &str,
         report: &mut dyn FnMut(Progress<'_>),
     ) -> anyhow::Result<()> {
         let PlanDocument { notes, plan: head } = &*plan.document;
@@ -172,16 +172,15 @@ impl Client {
         }
         let opened = Process::open_store(config, wiring::StoreAccess::Exclusive).await;
         let mut process = opened.context("cannot read the protections, so no action runs")?;
+        process.forward_records(&journal, "apply");
         process.stop = self.stop.child_token();
         process.exclusions.clone_from(&head.scope.exclude);
         let result = async {
             let (executor, publisher) = prepare_executor(&mut process, &live, &journal, notes).await?;
             executor.reopen_unfinished(scan.id).await?;
             let span = plan_span(scan.id);
-            if let Some(by) = by {
-                span.record("trimtab.by", by);
-                journal.write(plan.approval(scan.id, by, telemetry::trace_id(&span))).await?;
-            }
+            span.record("trimtab.by", by);
+            journal.write(plan.approval(scan.id, by, telemetry::trace_id(&span))).instrument(span.clone()).await?;
             report(Progress::Starting);
             let run = async |decision| match self.stop.is_cancelled() {
                 true => (decision, Err(Failure::Later { after: Duration::ZERO, why: Interrupted.to_string() })),

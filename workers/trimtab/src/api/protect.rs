@@ -49,6 +49,7 @@ impl Client {
         }
         let journal = wiring::open_audit_log(&self.config, "protect", Clock::system())?;
         let process = Process::open_store(ProcessConfig::clone(&self.config), StoreAccess::Shared).await?;
+        process.forward_records(&journal, "protect");
         let result = match process.protections(journal).apply(&protection, remove).await {
             Ok(()) if !remove => {
                 let blocked = process.guard.check().await.err().map(|blocked| format!("no action runs: {blocked}"));

@@ -2,16 +2,18 @@
 
 use anyhow::Context as _;
 use tokio_util::sync::DropGuard;
+use tracing::{Instrument, debug_span};
 use trimtab_events::{Decision, Status, Verdict};
 use trimtab_executor::compaction;
 use trimtab_executor::internal::{Messages, PastAction, Reversal, UndoReport};
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Journal;
 use trimtab_targets::Inventory;
 
 use super::client::other_cluster;
 use super::{AuditLog, Client, Result};
 use crate::config::ProcessConfig;
-use crate::error::{Usage, unless_stopped};
+use crate::error::{Usage, describe_error, unless_stopped};
 use crate::process::Process;
 use crate::terminal;
 use crate::wiring::{self, StoreAccess};
@@ -105,17 +107,34 @@ impl Client {
             let id = decision.id;
             anyhow::bail!(Usage(format!("action {id} ran on cluster {cluster:?}, but this is {other}; check --from")));
         }
+        self.forward_undo(&journal).await;
+        let span =
+            debug_span!("undo", trimtab.decision = %decision.id, trimtab.subject = decision.subject, trimtab.by = by);
         let reversal = Reversal { action, by, inventory, act: live.act.clone(), journal, stop: self.stop.clone() };
         let report = if reversal.loads_topic() {
             let process = self.open_history(inventory).await.context("cannot read the protections")?;
             drop(start_up);
-            reversal.run_with_load(process.activity(), config.policy()?, terminal::warn).await?
+            reversal.run_with_load(process.activity(), config.policy()?, terminal::warn).instrument(span).await?
         } else {
             let collected = self.collected_until(action, inventory).await?;
             drop(start_up);
-            reversal.run(collected).await?
+            reversal.run(collected).instrument(span).await?
         };
         Ok(Undone { decision, status, report: Some(report) })
+    }
+
+    /// An undo has a deadline, so it also runs while the bus is down.
+    async fn forward_undo(&self, journal: &Journal) {
+        if !self.config.has_shared_store() {
+            return;
+        }
+        match Process::open_store(ProcessConfig::clone(&self.config), StoreAccess::ReadOnly).await {
+            Ok(process) => process.forward_records(journal, "undo"),
+            Err(e) => {
+                let (cause, log) = (describe_error(&e), journal.path().display());
+                terminal::warn(format!("the audit worker's log will lack this undo: {cause}; keep {log}"));
+            }
+        }
     }
 
     async fn open_history(&self, inventory: &dyn Inventory) -> anyhow::Result<Process> {

@@ -44,7 +44,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
             }
         },
     };
-    match Client::of(config, &context.stop).execute(&plan, None, &mut print).await {
+    match Client::of(config, &context.stop).execute(&plan, &crate::wiring::user_name(), &mut print).await {
         Ok(()) if totals.planned == 0 => {
             println!("The plan has no actions to execute.");
             Ok(Exit::Done)

@@ -2,21 +2,22 @@
 
 mod archive;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
-use trimtab_audit::internal::{IN_PROGRESS, find_records, list_actions};
+use trimtab_audit::internal::{Found, IN_PROGRESS, find_records, is_cause, list_actions};
 use trimtab_bus::Role;
 use trimtab_events::internal::input::Input;
 use trimtab_events::internal::{count, show_freed};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, kind_name};
+use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, kind_name, received_of};
 use trimtab_runtime::internal::systems::{Profile, Storage};
-use trimtab_runtime::journal::{self, Record, Tail};
+use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
 
 use super::args::{ArchiveCommand, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
-use super::table::{print, table};
+use super::table::{print, printable, table};
 use super::text::strip_code;
 use super::{Context, Exit, roles};
 use crate::config::show_bytes;
@@ -114,21 +115,45 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     let files = find_files(context, &args.file)?;
     report_archived(&files);
     let found = find_records(&files, &args.what)?;
-    if found.is_empty() {
+    if found.records.is_empty() {
         anyhow::bail!(Usage(format!(
             "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID, or a subject exactly as \
              `trimtab audit list` shows it",
             args.what
         )));
     }
-    for record in &found {
-        if context.json() {
-            println!("{}", serde_json::to_string(record)?);
-        } else {
-            print_record(record, context.global.process_config()?.telemetry.trace_link.as_deref());
-        }
+    if context.json() {
+        return print_json(&found, &args.what);
+    }
+    let trace_link = context.global.process_config()?.telemetry.trace_link;
+    found.records.iter().for_each(|record| print_record(record, &found, trace_link.as_deref()));
+    Ok(Exit::Done)
+}
+
+/// Scripts poll with the id of a scan until the command succeeds, and take the first line as its report.
+fn print_json(found: &Found, name: &str) -> anyhow::Result<Exit> {
+    if found.records.iter().all(|record| record.kind == RecordKind::Note && is_cause(record)) {
+        anyhow::bail!(Usage(format!("the scan of {name} was requested, but has no report yet; see `trimtab status`")));
+    }
+    let mut records = Vec::from_iter(&found.records);
+    records.sort_by_key(|record| record.kind != RecordKind::Scan);
+    for record in records {
+        let is_outcome = record.kind == RecordKind::Outcome;
+        let triggers = is_outcome.then(|| found.triggers_of(record));
+        let line = JsonRecord { record, triggers, approvers: is_outcome.then(|| found.approvers_of(record)) };
+        println!("{}", serde_json::to_string(&line)?);
     }
     Ok(Exit::Done)
+}
+
+#[derive(serde::Serialize)]
+struct JsonRecord<'a> {
+    #[serde(flatten)]
+    record: &'a Record,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    triggers: Option<BTreeSet<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approvers: Option<BTreeSet<String>>,
 }
 
 /// The labels and values that `audit show` prints.
@@ -149,6 +174,7 @@ fn fields_of(record: &Record) -> Vec<(&'static str, Value)> {
             ("free_bytes", json!(pass.free_bytes_after())),
         ],
         (AuditEvent::Note(note), Some(_)) => vec![("details", json!(note.says()))],
+        (AuditEvent::Note(note), None) if received_of(record).is_some() => vec![("details", json!(note.says()))],
         (AuditEvent::Intent(intent), None) => vec![
             ("verdict", json!(intent.decision().verdict())),
             ("ledgers", json!(intent.decision().ledgers())),
@@ -183,10 +209,26 @@ fn fields_of(record: &Record) -> Vec<(&'static str, Value)> {
     }
 }
 
-fn print_record(record: &Record, trace_link: Option<&str>) {
-    println!("{}  {:<8} {} {}", timestamp(record.at_ms), kind_name(record.kind), record.subject, record.id);
+/// Prints who triggered and who approved the action of an outcome.
+fn print_causes(outcome: &Record, found: &Found) {
+    let triggers = found.triggers_of(outcome);
+    if triggers.is_empty() {
+        println!("    {:<10} unknown: these logs have no record of the request", "trigger");
+    }
+    for (label, all) in [("trigger", triggers), ("approver", found.approvers_of(outcome))] {
+        all.iter().for_each(|one| println!("    {label:<10} {}", printable(one)));
+    }
+}
+
+fn print_record(record: &Record, found: &Found, trace_link: Option<&str>) {
+    // A line break in a received record could imitate another record.
+    let (subject, id) = (printable(&record.subject), printable(&record.id));
+    println!("{}  {:<8} {subject} {id}", timestamp(record.at_ms), kind_name(record.kind));
     for (name, value) in fields_of(record).iter().filter(|(_, value)| !value.is_null()) {
-        println!("    {name:<10} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        println!("    {name:<10} {}", value.as_str().map_or_else(|| value.to_string(), printable));
+    }
+    if let (AuditEvent::Outcome(_), None) = (AuditEvent::of(record), compaction_of(record)) {
+        print_causes(record, found);
     }
     let reasons = match AuditEvent::of(record) {
         AuditEvent::Intent(intent) => intent.decision().reasons(),

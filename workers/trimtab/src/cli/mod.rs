@@ -39,8 +39,10 @@ use std::process::ExitCode;
 
 use args::{FullArgs, FullCommand};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span, debug_span};
 use trimtab_bus::Role;
 use trimtab_runtime::config::TelemetryConfig;
+use trimtab_runtime::internal::follow_caller;
 use trimtab_runtime::telemetry::{self, Telemetry, TelemetryError};
 
 use crate::error::{Interrupted, describe_error, is_usage_error};
@@ -79,6 +81,27 @@ fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
     }
     // The command itself reports an invalid configuration.
     telemetry::start(role, &args.global.process_config().map(|config| config.telemetry.into()).unwrap_or_default())
+}
+
+/// The span of a command that requests or changes something. It continues the trace in `TRACEPARENT`.
+fn command_span(command: &FullCommand) -> Span {
+    let name = match command {
+        FullCommand::Disk(_) => "disk",
+        FullCommand::ProtectStore(..) => "protect",
+        FullCommand::Released(command) => match &**command {
+            Command::Apply(_) => "apply",
+            Command::Confirm(_) => "confirm",
+            Command::Protect(_) => "protect",
+            Command::Run(run) if run.every.is_none() && !run.follow => "run",
+            Command::Scan(_) => "scan",
+            Command::Undo(_) => "undo",
+            _ => return Span::none(),
+        },
+        _ => return Span::none(),
+    };
+    let span = debug_span!("command", otel.name = format!("trimtab {name}"), trimtab.by = crate::wiring::user_name());
+    follow_caller(&span, |name| std::env::var(name.to_uppercase()).ok());
+    span
 }
 
 /// Also installs the signal handlers. Until then, a signal kills the process.
@@ -137,7 +160,8 @@ pub fn main() -> ExitCode {
     };
     drop(watchdog);
     let context = Context { global: args.global, registry: telemetry.registry(), stop };
-    let result = runtime.block_on(dispatch(&context, args.command));
+    let span = command_span(&args.command);
+    let result = runtime.block_on(Box::pin(dispatch(&context, args.command)).instrument(span));
     // Blocking tasks (a slow disk, a DNS lookup) must not keep the process from exiting.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match result {

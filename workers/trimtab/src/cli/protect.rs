@@ -45,7 +45,7 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     match (args.subject.clone(), args.by) {
         (Some(subject), Some(by)) => {
             let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
-            let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
+            let journal = root.open_forwarded_log("protect")?;
             let services = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
             apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;

@@ -11,7 +11,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
     let files = audit::find_files(context, &args.file)?;
     let action = PastAction::find(&files, args.decision)?;
-    if let Err(NoAction::NotFound(_)) = action {
+    if let Err(NoAction::NotFound(_) | NoAction::OnlyOutcome(..)) = action {
         audit::report_archived(&files);
     }
     let action = action?;

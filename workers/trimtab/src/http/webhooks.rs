@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{Query, Request, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -12,11 +12,16 @@ use axum::{Json, Router};
 use futures::future::{BoxFuture, join_all};
 use serde::Deserialize;
 use serde_json::json;
+use tracing::{Instrument, Span, debug_span, field};
 use trimtab_console::{bearer, constant_time_eq};
-use trimtab_events::{Protection, Scope, Trigger};
+use trimtab_events::internal::cause::Cause;
+use trimtab_events::{Protection, Scope, Trace};
+use trimtab_runtime::internal::follow_caller;
 use trimtab_runtime::internal::systems::Profile;
+use trimtab_runtime::telemetry::trace_id;
 use trimtab_runtime::worker::Failure;
-use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
+use trimtab_scanner::internal::{BY_HEADER, caller_name, request_scans};
+use trimtab_scanner::triggers::{Triggers, targets_for_scope};
 use trimtab_state::internal::NameCheck;
 use trimtab_state::protections::{ProtectionService, apply_to_all};
 use trimtab_targets::Class;
@@ -110,18 +115,42 @@ async fn authorize_webhook(State(token): State<Option<String>>, request: Request
             StatusCode::FORBIDDEN,
             "webhooks do not accept requests from web pages; use the console, or set http.token_file",
         ),
-        _ => next.run(request).await,
+        _ => run_traced(request, next).await,
     }
 }
 
-async fn post_scan(State(all): Targets, Query(selection): Query<Selection>, body: Bytes) -> Response {
+fn header(headers: &HeaderMap, name: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned())
+}
+
+fn caller_of(headers: &HeaderMap) -> Cause {
+    Cause::Http { by: header(headers, BY_HEADER).as_deref().map(caller_name) }
+}
+
+/// Handles an authorised call in a span that continues the caller's trace.
+async fn run_traced(request: Request, next: Next) -> Response {
+    let span = debug_span!(
+        "webhook",
+        otel.name = format!("POST {}", request.uri().path()),
+        otel.kind = "server",
+        user_agent.original = header(request.headers(), "user-agent").as_deref().map(caller_name),
+        http.response.status_code = field::Empty,
+    );
+    follow_caller(&span, |name| header(request.headers(), name));
+    let response = next.run(request).instrument(span.clone()).await;
+    span.record("http.response.status_code", i64::from(response.status().as_u16()));
+    response
+}
+
+async fn post_scan(
+    State(all): Targets,
+    Query(selection): Query<Selection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
     let scan = async {
-        let ((scopes, trigger), triggers) = (parse_scopes(&body)?, selection.triggers(&all)?);
-        let mut ids = Vec::new();
-        for scope in scopes {
-            ids.extend(scan_targets(&triggers, &scope, trigger).await?);
-        }
-        Ok(json!({ "scans": ids }))
+        let ids = request_scans(&selection.triggers(&all)?, &body, &caller_of(&headers)).await?;
+        Ok(json!({ "scans": ids, "trace_id": trace_id(&Span::current()) }))
     };
     respond(StatusCode::ACCEPTED, scan.await)
 }
@@ -193,7 +222,12 @@ fn clusters_of<'a>(mut targets: Vec<&'a TargetHooks>, subject: &str) -> Result<V
     Ok(targets)
 }
 
-async fn post_trim(State(all): Targets, Query(selection): Query<Selection>, body: Bytes) -> Response {
+async fn post_trim(
+    State(all): Targets,
+    Query(selection): Query<Selection>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
     let trim: TrimRequest = match serde_json::from_slice(&body) {
         Ok(trim) => trim,
         Err(e) => {
@@ -212,7 +246,10 @@ async fn post_trim(State(all): Targets, Query(selection): Query<Selection>, body
         let triggers: Vec<_> = selected.into_iter().filter_map(|one| one.triggers.clone()).collect();
         let scope = Scope { topic: Some(trim.topic.clone()), ..Scope::default() };
         match targets_for_scope(&triggers, &scope)?.as_slice() {
-            [only] => Ok(json!({ "scan": only.scan(scope, Trigger::Http).await? })),
+            [only] => {
+                let id = only.scan_for(scope, caller_of(&headers), &Trace::default()).await?;
+                Ok(json!({ "scan": id, "trace_id": trace_id(&Span::current()) }))
+            }
             several => Err(ambiguous(&trim.topic, several.iter().map(|one| one.target()))),
         }
     };

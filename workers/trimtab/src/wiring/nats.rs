@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use trimtab_bus::{InProcess, JetStream, KvStore, NatsSettings};
+use trimtab_bus::internal::NatsRecords;
+use trimtab_bus::{InProcess, JetStream, NatsSettings};
 
 use super::spawn::{SpawnedServer, running_url};
 use super::{Backends, StoreAccess, bus_options, nats_login};
@@ -34,10 +35,11 @@ pub(super) async fn store_only(
     access: StoreAccess,
 ) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, access).await?;
-    let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
+    let (records, store) = NatsRecords::connect_with_store(&settings(config, &url, instance)?).await?;
     Ok(Backends {
         bus: Arc::new(InProcess::new(bus_options(config))),
-        store,
+        store: Arc::new(store),
+        records: Some(Arc::new(records)),
         nats: None,
         _server: server.map(Arc::new),
     })
@@ -51,7 +53,13 @@ pub(super) async fn backends(
 ) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, access).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
-    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server.map(Arc::new) })
+    Ok(Backends {
+        bus: nats.clone(),
+        store: Arc::new(nats.store()),
+        records: Some(Arc::new(NatsRecords::of(&nats))),
+        nats: Some(nats),
+        _server: server.map(Arc::new),
+    })
 }
 
 /// The settings that define the streams, without those of a connection.

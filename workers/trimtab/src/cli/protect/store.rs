@@ -83,7 +83,7 @@ async fn check_replacement(guard: &Guard, file: &Path, new: &Backup, store: &str
 
 async fn import(context: &Context, deployment: &Deployment, backup: &Backup, by: &str) -> anyhow::Result<Exit> {
     let root = &deployment.root;
-    let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
+    let journal = root.open_forwarded_log("protect")?;
     let result = root.guard.import(backup, by, &journal).await.context("the import is incomplete; repeat it")?;
     // Release 0.1.0 stored such names, so a backup can have them.
     for error in backup.protections.iter().filter_map(|one| Pattern::parse_strict(&one.subject).err()) {
@@ -110,7 +110,7 @@ async fn accept(context: &Context, deployment: &Deployment, by: &str) -> anyhow:
             guards.push(root.guard.for_target(guarded_target(&config)));
         }
     }
-    let journal = wiring::open_audit_log(&root.config, "protect", root.clock.clone())?;
+    let journal = root.open_forwarded_log("protect")?;
     let result = root.guard.accept(&guards, by, &journal).await?;
     if context.json() {
         println!("{}", serde_json::to_string(&result)?);
