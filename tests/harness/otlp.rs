@@ -1,16 +1,19 @@
 //! An OTLP/HTTP receiver that records spans and the last value of each metric.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::metrics::v1::{NumberDataPoint, metric::Data, number_data_point};
 use prost::Message;
+
+use crate::trimtab::{CommandOutput, spawn};
 
 /// The fields of a span that tests check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub struct Span {
     pub links: usize,
     /// The trace id of each link.
     pub linked_traces: Vec<String>,
+    /// Its attributes that are strings.
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// The running receiver.
@@ -80,6 +85,11 @@ impl Receiver {
         format!("http://{}", self.address)
     }
 
+    /// Runs a command that exports its spans to this receiver.
+    pub fn run(&self, state: &Path, args: &[&str]) -> CommandOutput {
+        spawn(state, args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &self.url())]).wait()
+    }
+
     /// The bytes of all requests so far.
     pub fn received(&self) -> Vec<u8> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).received.clone()
@@ -94,6 +104,17 @@ impl Receiver {
     /// single sender.
     pub fn metrics(&self) -> BTreeMap<String, f64> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).metrics.clone()
+    }
+
+    /// Asserts that actions have child spans with these names.
+    #[track_caller]
+    pub fn assert_calls(&self, names: &[&str]) {
+        let spans = self.spans();
+        let actions =
+            BTreeSet::from_iter(spans.iter().filter(|span| span.name.starts_with("act ")).map(|span| &span.span_id));
+        let calls =
+            BTreeSet::from_iter(spans.iter().filter(|span| actions.contains(&span.parent_id)).map(|span| &*span.name));
+        assert!(names.iter().all(|name| calls.contains(name)), "expected {names:?} in {calls:?}");
     }
 
     /// The spans of one trace.
@@ -154,17 +175,19 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+fn strings_of(attributes: &[KeyValue]) -> BTreeMap<String, String> {
+    let string = |attribute: &KeyValue| match attribute.value.as_ref()?.value.as_ref()? {
+        Value::StringValue(text) => Some((attribute.key.clone(), text.clone())),
+        _ => None,
+    };
+    attributes.iter().filter_map(string).collect()
+}
+
 fn extract_spans(request: &ExportTraceServiceRequest) -> Vec<Span> {
     let mut spans = Vec::new();
     for resource in &request.resource_spans {
-        let attributes = resource.resource.iter().flat_map(|resource| &resource.attributes);
         let role =
-            attributes.filter(|attribute| attribute.key == "trimtab.role").find_map(|attribute| {
-                match attribute.value.as_ref()?.value.as_ref()? {
-                    Value::StringValue(text) => Some(text.clone()),
-                    _ => None,
-                }
-            });
+            resource.resource.as_ref().and_then(|resource| strings_of(&resource.attributes).remove("trimtab.role"));
         for span in resource.scope_spans.iter().flat_map(|scope| &scope.spans) {
             spans.push(Span {
                 trace_id: hex(&span.trace_id),
@@ -172,6 +195,7 @@ fn extract_spans(request: &ExportTraceServiceRequest) -> Vec<Span> {
                 parent_id: hex(&span.parent_span_id),
                 name: span.name.clone(),
                 role: role.clone().unwrap_or_default(),
+                attributes: strings_of(&span.attributes),
                 links: span.links.len(),
                 linked_traces: span.links.iter().map(|link| hex(&link.trace_id)).collect(),
             });

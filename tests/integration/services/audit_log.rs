@@ -9,6 +9,7 @@ use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::otlp::Receiver;
 use trimtab_tests::roles::{Role, Settings, WorkerSet};
+use trimtab_tests::trimtab::run;
 
 use crate::protections::cli::{Cli, Store, json_lines, outcome};
 use crate::protections::console::Console;
@@ -127,4 +128,6 @@ fn actions_sent_to_remote_executors_have_own_traces() {
     console.stop();
     let plan = fixture.assert_trace_per_action(&roles.folder((Role::Executor, "one")));
     assert_eq!(plan, records(&cli.state(), RecordKind::Approve)[0].trace_id);
+    let show = || run(&roles.folder((Role::Audit, "one")), &["audit", "show", &plan]).out;
+    eventually!("the audit worker knows the approver", show(), |shown| shown.matches(" approver ").count() == 3);
 }

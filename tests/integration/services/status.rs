@@ -121,6 +121,8 @@ fn operator_sees_each_problem_of_two_targets() {
     let args = ["--config", &config, "--apply", "--seed-file", &executor.0, "--trust-decider", &stranger.1];
     let _executor = worker("executor", "e", &args);
     let _audit = shipped.start("audit", "a", &["audit", "run", "--name", "a", "--trust-executor", &stranger.1]);
+    let show = || trimtab_tests::trimtab::run(&shipped.state_dir("a"), &["audit", "show", scan]).out;
+    eventually!("the audit worker has the confirmation", show(), |shown| shown.contains("/trimtab/confirm/"));
     let expected = set(&["different-rules west", "untrusted-key", "paused executor east"]);
     let found = eventually!("the problems", status(&[]).json(), |found| problems(found) == expected);
     let warned = shipped.run("operator", &["scan", "--wait", "--config", &config, "--target", "west"]).exits(0);

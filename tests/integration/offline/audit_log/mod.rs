@@ -3,4 +3,5 @@
 mod archive;
 mod fixture;
 mod index;
+mod received;
 mod segments;

@@ -221,7 +221,7 @@ fn safety_limit_stops_rule_that_matches_everything() {
         let record = std::fs::read_to_string(state.join("audit/executor.jsonl")).unwrap();
         let kinds: Vec<Value> =
             record.lines().map(|l| serde_json::from_str::<Value>(l).unwrap()["kind"].clone()).collect();
-        assert_eq!(kinds, ["scan"], "the audit log has the scan and no action");
+        assert_eq!(kinds, ["note", "scan"], "the audit log has the trigger, the scan and no action");
     }
     // The limit also stops a saved plan.
     let file = fixture.directory.path().join("plan.json").display().to_string();

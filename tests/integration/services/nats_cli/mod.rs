@@ -7,6 +7,7 @@ mod pages;
 mod rights;
 pub(crate) mod shipped;
 mod startup;
+mod trail;
 mod webhooks;
 
 use std::collections::BTreeMap;

@@ -77,6 +77,7 @@ fn publishes() -> Vec<Operation> {
     for kind in ["report", "cleared"] {
         op(&mut all, format!("trimtab.res.t.{kind}"), &["scanner", "operator", "approver"]);
     }
+    op(&mut all, "trimtab.res.t.record", &["scanner", "executor", "operator", "approver"]);
     op(&mut all, "trimtab.res.lane.recovered", &["recover", "operator", "approver"]);
     op(&mut all, "trimtab.job.lane.0.k", &["recover", "operator", "approver"]);
     op(&mut all, "trimtab.rep.lane.verified", &["recovery", "operator", "approver"]);

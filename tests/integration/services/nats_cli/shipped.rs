@@ -54,8 +54,13 @@ impl ShippedServer {
 
     /// Runs a command to completion as this role's user.
     pub(crate) fn run(&self, role: &str, args: &[&str]) -> CommandOutput {
+        self.run_with_env(role, args, &[])
+    }
+
+    /// [`ShippedServer::run`] with more environment variables.
+    pub(crate) fn run_with_env(&self, role: &str, args: &[&str], more: &[(&str, &str)]) -> CommandOutput {
         let env = self.env(role);
-        let env: Vec<(&str, &str)> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).chain(more.iter().copied()).collect();
         spawn(&self.state_dir(role), args, &env).wait()
     }
 

@@ -6,6 +6,7 @@ use super::fixture::{start, start_broker, stored_topics, subject, topic};
 use crate::protections::cli::{ANY_SHARE, Cli, Store, actions, outcome, verdict};
 
 use trimtab_tests::mock_broker::MockBroker;
+use trimtab_tests::otlp::Receiver;
 use wiremock::{Request, ResponseTemplate};
 
 #[test]
@@ -139,7 +140,9 @@ fn requests_go_to_the_owner_and_never_to_a_broker_without_bundles() {
     brokers[0].state().bundle_owners = brokers[1..].iter().map(MockBroker::address).collect();
     (0..30).for_each(|number| brokers[0].seed_topic(&topic(number), 4));
     let cli = Cli::new(Store::Sqlite, &format!("[pulsar]\nmetadata = {:?}\n{ANY_SHARE}", brokers[0].url()));
-    cli.succeed(&["run", "--apply"]);
+    let spans = Receiver::start().unwrap();
+    let _ = spans.run(&cli.state(), &["run", "--apply", "--config", &cli.config_file()]).exits(0);
+    spans.assert_calls(&["GET", "POST", "PUT"]);
     assert_eq!(brokers[0].count_requests("/orders/t"), 0);
     // A redirected request would count twice.
     let unloads = Vec::from_iter(brokers[1..].iter().map(|broker| broker.count_requests("/unload")));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_tests::eventually;
+use trimtab_tests::otlp::Receiver;
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::time::let_pass;
 use trimtab_tests::trimtab::{CommandOutput, run};
@@ -187,13 +188,15 @@ pub(crate) fn undo_is_refused_after_the_data_is_freed(rig: &Arc<PulsarRig>) {
     let_pass(Duration::from_secs(3));
     let config = config.display().to_string();
     let target = ["--from", &from, "--admin", &admin, "--config", &config];
-    let ended =
-        run(folder.path(), &[&["run", "--apply", "--ask-brokers", "--namespace", "acme/f"][..], &target].concat());
+    let spans = Receiver::start().unwrap();
+    let ended = spans
+        .run(folder.path(), &[&["run", "--apply", "--ask-brokers", "--namespace", "acme/f"][..], &target].concat());
     assert!([0, 4].contains(&ended.code), "{ended:?}");
     let listed = run(folder.path(), &["audit", "list", "--output", "json"]).exits(0);
     let record: Value = serde_json::from_str(listed.out.lines().last().unwrap()).unwrap();
     assert_eq!((record["verdict"].as_str(), record["status"].as_str()), (Some("consume"), Some("done")), "{record}");
     let id = record["decision"].as_str().unwrap();
+    spans.assert_calls(&["pulsar Connect", "pulsar Subscribe", "pulsar Ack"]);
     let refuse_without_loading = |reason: &str| {
         eventually!("acme/f/t is unloaded", fixture.is_loaded("acme/f/t"), |loaded| !loaded);
         // Loading adds a ledger.

@@ -9,6 +9,7 @@ use trimtab_tests::bookie::{Bookie, BookieOptions, BookieRig, LOG_SIZE_LIMIT, Pa
 use trimtab_tests::doc_commands::{Scenario, commands_for};
 use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::nats::NatsRig;
+use trimtab_tests::otlp::Receiver;
 use trimtab_tests::small_disk::{self, leave_kib};
 use trimtab_tests::trimtab::{CommandOutput, run};
 use trimtab_tests::{eventually, formats, http};
@@ -65,7 +66,8 @@ fn json_lines(output: &CommandOutput) -> Vec<Value> {
 #[track_caller]
 fn compact(rig: &BookieRig, state: &Path, flags: &[&str], code: i32, expected: &[&str]) -> Vec<Value> {
     let command = ["disk", "compact", "--from", &rig.zk_url(), "--bookie-host", "127.0.0.1", "--output", "json"];
-    let output = run(state, &[&command, flags].concat());
+    let spans = Receiver::start().unwrap();
+    let output = spans.run(state, &[&command, flags].concat());
     let steps = json_lines(&output);
     let describe = |step: &Value| {
         let codes = step["reasons"].as_array().unwrap().iter().map(|reason| &reason["rule"]);
@@ -73,6 +75,9 @@ fn compact(rig: &BookieRig, state: &Path, flags: &[&str], code: i32, expected: &
         words.map(|word| word.as_str().unwrap()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(steps.iter().map(describe).collect::<Vec<_>>(), expected, "{output:?}");
+    if expected == ["gc done", "compact done"] {
+        spans.assert_calls(&["PUT", "GET"]);
+    }
     assert_eq!(output.code, code, "{output:?}");
     steps
 }

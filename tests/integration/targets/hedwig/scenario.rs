@@ -10,6 +10,7 @@ use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::hedwig::{HedwigRig, Part, REGION, TOPICS};
 use trimtab_tests::java::{Shift, word};
+use trimtab_tests::otlp::Receiver;
 use trimtab_tests::time::let_pass;
 use trimtab_tests::trimtab::run;
 use trimtab_tests::webhook::Webhook;
@@ -48,8 +49,9 @@ pub(super) fn stale_subscriber_is_found_marked_and_moved(rig: &HedwigRig, state:
     let elsewhere = tempfile::tempdir().unwrap();
     let runner = DocCommandRunner::new(elsewhere.path()).config(&text).allow(&[4]);
     runner.substitute("hedwig+zk://HOST:2181", &from).run_all(&quickstart("Hedwig"));
+    let spans = Receiver::start().unwrap();
     let run_apply = || {
-        let ended = run(state, &[&["run", "--apply"][..], &target].concat());
+        let ended = spans.run(state, &[&["run", "--apply"][..], &target].concat());
         assert!([0, 4].contains(&ended.code), "{ended:?}");
     };
     let subject = |topic: &str| format!("hedwig://{REGION}/{topic}?subscription=idle");
@@ -72,6 +74,7 @@ pub(super) fn stale_subscriber_is_found_marked_and_moved(rig: &HedwigRig, state:
     // Elapsed time is the input: the grace period must end.
     let_pass(Duration::from_secs(3));
     run_apply();
+    spans.assert_calls(&["hedwig SUBSCRIBE", "hedwig CONSUME"]);
     for topic in ["cli-t1", "cli/t2"] {
         let acted = verdicts(state, &subject(topic));
         assert_eq!(acted.last(), Some(&("consume".to_owned(), "done".to_owned())), "{topic}: {acted:?}");

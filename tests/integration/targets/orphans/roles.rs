@@ -7,6 +7,7 @@ use serde_json::Value;
 use trimtab_tests::eventually;
 use trimtab_tests::formats::ledger_of;
 use trimtab_tests::nats::NatsRig;
+use trimtab_tests::otlp::Receiver;
 use trimtab_tests::proxy::zk::ZkProxy;
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::roles::{Role, Settings, WorkerSet};
@@ -38,7 +39,14 @@ fn roles_over_nats_delete_exactly_the_orphans() {
     let url = nats.url();
     let common = ["--nats", &url, "--config", &config];
     let from = format!("zk://{}", proxy.address());
-    let settings = Settings { nats: url.clone(), from, config: Some(config.clone()), ..Settings::default() };
+    let spans = Receiver::start().unwrap();
+    let settings = Settings {
+        nats: url.clone(),
+        from,
+        config: Some(config.clone()),
+        otlp: Some(spans.url()),
+        ..Settings::default()
+    };
     let mut workers = WorkerSet::start_one_of_each(state, settings);
     let scan = || run(state, &[&["scan", "--wait"], &common[..]].concat()).exits(0).json();
 
@@ -64,7 +72,13 @@ fn roles_over_nats_delete_exactly_the_orphans() {
     assert_eq!(writes.len(), orphans.len(), "{writes:?}");
     let ids = writes.iter().flat_map(|write| &write.paths).filter_map(|path| ledger_of(path));
     assert_eq!(ids.map(|id| format!("ledger/{id}")).collect::<BTreeSet<_>>(), orphans);
+    let (audit_state, decision) = (workers.folder((Role::Audit, "one")), audited[0]["decision"].as_str().unwrap());
+    let show = || run(&audit_state, &["audit", "show", decision]).out;
+    eventually!("the audit worker has the action's records", show(), |shown| shown.contains("for undo"));
+    let undo = ["undo", decision, "--by", "anna", "--config", &config, "--from", &format!("zk://{}", proxy.address())];
+    assert!(run(&audit_state, &undo).exits(0).out.starts_with("Undone: "));
     for role in Role::ALL {
         assert!(workers.worker((role, "one")).stop().unwrap().success());
     }
+    spans.assert_calls(&["zookeeper read", "zookeeper multi"]);
 }

@@ -13,7 +13,7 @@ use super::fixture::Fixture;
 use super::{assert_expected_losses, audit};
 
 /// Scans one namespace, or the whole cluster.
-pub(super) fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic(fixture: &Fixture, namespace: Option<&str>) {
+pub(super) fn roles_over_nats_free_due_ledgers_in_one_trace(fixture: &Fixture, namespace: Option<&str>) {
     let nats = NatsRig::single().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
@@ -60,7 +60,7 @@ pub(super) fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic(fixture:
 }
 
 /// Searches Jaeger for an action's decision id. Exactly the trace in the audit log must match, and it must reach from
-/// the observation to the broker's response.
+/// the command to the broker's response.
 fn assert_single_trace(outcome: &Value, jaeger: &Jaeger) {
     let text = |key: &str| outcome[key].as_str().unwrap();
     let find = || jaeger.find("trimtab", "trimtab.decision", text("decision")).unwrap();
@@ -72,7 +72,10 @@ fn assert_single_trace(outcome: &Value, jaeger: &Jaeger) {
         tags.find(|tag| tag["key"] == key).map(|tag| tag["value"].clone()).unwrap_or_default()
     };
     let verdict = format!("act {}", text("verdict"));
-    let action_span = spans.iter().find(|span| span.name == verdict).unwrap_or_else(|| panic!("{verdict}: {spans:#?}"));
+    let action_span = spans
+        .iter()
+        .find(|span| span.name == verdict && tag(span, "trimtab.decision") == text("decision"))
+        .unwrap_or_else(|| panic!("{verdict}: {spans:#?}"));
     let calls: Vec<&JaegerSpan> = spans.iter().filter(|span| span.parent == action_span.id).collect();
     let answered =
         |call: &&JaegerSpan| tag(call, "http.response.status_code").as_i64().is_some_and(|status| status < 300);
@@ -89,6 +92,7 @@ fn assert_single_trace(outcome: &Value, jaeger: &Jaeger) {
         ("decider", "decide candidate.ledger"),
         ("scanner", "create candidate.ledger"),
     ];
-    assert_eq!(ancestors, expected, "{spans:#?}");
-    assert_eq!(tag(span, "trimtab.subject"), text("subject"));
+    assert_eq!(ancestors[..expected.len()], expected, "{spans:#?}");
+    assert_eq!(span.name, "trimtab scan");
+    assert_eq!(tag(action_span, "trimtab.subject"), text("subject"));
 }

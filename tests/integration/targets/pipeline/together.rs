@@ -32,7 +32,7 @@ fn entry_points_on_a_shared_cluster() {
         console::only_the_approved_item_is_executed(fixture), // week/caught-up
         single_process::interrupted_action_is_verified_and_its_topic_unloaded(fixture), // week/nosubs, week/exact
         offload::free_only_bookie_copies(fixture),            // offload/*
-        roles::roles_over_nats_free_due_ledgers_with_one_trace_per_topic(fixture, Some("attic/topical")),
+        roles::roles_over_nats_free_due_ledgers_in_one_trace(fixture, Some("attic/topical")),
     ]);
 
     // Frees the rest, and compares the whole cluster with its state before the first subtest.
@@ -51,8 +51,8 @@ mod soak {
 
     #[test]
     #[ignore = "needs Pulsar, BookKeeper, ZooKeeper, nats-server"]
-    fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic() {
-        roles::roles_over_nats_free_due_ledgers_with_one_trace_per_topic(&Fixture::start(PulsarRig::builder()), None);
+    fn roles_over_nats_free_due_ledgers_in_one_trace() {
+        roles::roles_over_nats_free_due_ledgers_in_one_trace(&Fixture::start(PulsarRig::builder()), None);
     }
 
     #[test]
