@@ -38,6 +38,7 @@ impl Executor {
 
     /// Publishes a recorded outcome and schedules the revisit that it requests. Idempotent.
     pub(crate) async fn publish_outcome(&self, outcome: &Outcome, publisher: &Publisher) -> Result<(), Failure> {
+        self.publish_for_undo(outcome, publisher).await?;
         self.emit_outcome(outcome, publisher).await?;
         if let Some(due_ms) = outcome.revisit_ms.filter(|_| outcome.status != Status::Skipped) {
             let revisit = Revisit { target: self.parts.target.clone(), subject: outcome.subject.clone(), due_ms };

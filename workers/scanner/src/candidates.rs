@@ -1,8 +1,6 @@
 //! Reads the resources of a shard and selects the candidates that need an action.
 
-use opentelemetry::trace::TraceContextExt;
 use tracing::{Span, info, info_span, warn};
-use tracing_opentelemetry::OpenTelemetrySpanExt;
 use trimtab_events::{Announced, Candidate, Decision, LedgerCandidate, Notice, Reason, ScanReport, Trace, event_id};
 use trimtab_policy::rules::exclude::UNKNOWN;
 use trimtab_policy::{Context, Policy, mutant};
@@ -19,6 +17,7 @@ use crate::evaluate::{Evaluator, History, PassError, ScanPolicy};
 use crate::pages::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::scanner::Scanner;
 use crate::shard::ShardScan;
+use crate::triggers::trail::join_scan_trace;
 
 impl Scanner {
     /// Makes one pass over a shard and publishes its candidates.
@@ -142,8 +141,8 @@ impl Scanner {
     }
 }
 
-/// Starts a candidate's own trace, linked to the scan's trace.
-fn start_candidate_trace(subject: &str, kind: &str, shard_scan: &ShardScan, decision: &Decision) -> Trace {
+/// Creates the span from which a candidate's decisions and calls descend.
+fn start_candidate_trace(subject: &str, kind: &str, shard_scan: &mut ShardScan, decision: &Decision) -> Trace {
     let span = info_span!(
         parent: None,
         "sight",
@@ -158,9 +157,7 @@ fn start_candidate_trace(subject: &str, kind: &str, shard_scan: &ShardScan, deci
         trimtab.verdict = decision.verdict.name(),
         trimtab.bytes = decision.bytes,
     );
-    let scan = Span::current().context().span().span_context().clone();
-    if scan.is_valid() {
-        span.add_link(scan);
-    }
+    join_scan_trace(&span, shard_scan.traced);
+    shard_scan.traced += 1;
     telemetry::trace_of(&span)
 }

@@ -4,3 +4,5 @@ pub mod caveats;
 
 pub use crate::ledger_causes::record_ledger_causes_with;
 pub use crate::plan::reader::{ReadError, read_plan};
+pub use crate::triggers::request::{BY_HEADER, caller_name, request_scans};
+pub use crate::triggers::trail::record_merge;

@@ -46,6 +46,8 @@ pub(crate) struct ShardScan {
     pub(crate) emitted: u64,
     /// `max_acts` is reached, so no more candidates are published.
     pub(crate) full: bool,
+    /// The candidates of this shard, and of those that ended before it began.
+    pub(crate) traced: u64,
     pub(crate) page: u32,
     pub(crate) pages: Pages,
     pub(crate) history: Arc<ScanHistory>,
@@ -145,6 +147,7 @@ impl Scanner {
             other_actions,
             emitted: 0,
             full: false,
+            traced: progress.report.candidates,
             page: 0,
             pages: Pages::default(),
             history: self.load_history(request.scan).await?,

@@ -138,6 +138,7 @@ impl Process {
     pub(crate) fn triggers(&self) -> Triggers {
         Triggers::new(self.backends.bus.clone(), self.config.target(), self.clock.clone(), &self.instance)
             .with_scope_check(wiring::scope_check(&self.config))
+            .audited(wiring::user_name())
     }
 
     pub(crate) fn activity(&self) -> Activity {

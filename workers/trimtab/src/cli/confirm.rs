@@ -18,7 +18,7 @@ pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Res
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     let process = Process::open_store(config, wiring::StoreAccess::Shared).await?;
-    let journal = wiring::open_audit_log(&process.config, "confirm", process.clock.clone())?;
+    let journal = process.open_forwarded_log("confirm")?;
     let exit = match process.scans.gate(args.scan).await? {
         Some(gate) => confirm_scan(&process.scans, &journal, &gate, &args.by).await,
         None => resume_target(Stops(&process.scans), &journal, args.scan, &args.by).await,

@@ -58,7 +58,7 @@ async fn start(
 ) -> anyhow::Result<()> {
     deployment.exclude(&scope);
     let config = &deployment.root.config;
-    let journal = wiring::open_audit_log(config, "console", deployment.root.clock.clone())?;
+    let journal = deployment.root.open_forwarded_log("console")?;
     let source = match snapshot {
         Some(file) => open_snapshot(deployment, file).await?,
         None => connect_targets(deployment, journal.clone()).await?,

@@ -79,7 +79,7 @@ async fn start_role(context: &Context, deployment: &Deployment, args: &RoleArgs,
             let trusted = trusted_keys(&root.config.keys.trusted_deciders, "executor", "deciders")?;
             // Joining can change the bus, so an executor without its keys must fail first.
             deployment.join_bus(role).await?;
-            let journal = open_audit_log()?;
+            let journal = root.open_forwarded_log(&file)?;
             status.signing_keys.push(signer.public_key());
             status.journal = Some(journal.clone());
             let start = move |process| start_executor(process, journal.clone(), trusted.clone(), signer.clone());
