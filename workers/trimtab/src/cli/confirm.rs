@@ -25,7 +25,7 @@ pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Res
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     let process = Process::open_store(config, wiring::StoreAccess::Shared).await?;
-    let journal = wiring::open_audit_log(&process.config, "confirm", process.clock.clone())?;
+    let journal = process.open_forwarded_log("confirm")?;
     let exit = match process.scans.gate(args.scan).await? {
         // The id of a merged request leads to a copy of the gate.
         Some(gate) => confirm_scan(&process, &journal, gate.scan.id, &args.by).await,
