@@ -1,8 +1,11 @@
 //! The errors that decide how a command or a call of the API ends.
 
 use tokio_util::sync::CancellationToken;
+use trimtab_bus::BusError;
 use trimtab_executor::internal::NoAction;
+use trimtab_runtime::worker::Failure;
 use trimtab_scanner::internal::ReadError;
+use trimtab_target_api::{Class, TargetError};
 
 /// An error in the arguments or the configuration, which ends the process with exit code 2.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +17,16 @@ pub(crate) fn is_usage_error(error: &anyhow::Error) -> bool {
         || error.is::<trimtab_runtime::config::ConfigError>()
         || error.downcast_ref().is_some_and(ReadError::is_invalid)
         || error.is::<NoAction>()
+}
+
+/// Whether the error can end without an operator, as when a server is down.
+pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
+    !is_usage_error(error)
+        && error.chain().any(|cause| {
+            matches!(cause.downcast_ref(), Some(TargetError { class: Class::Transient, .. }))
+                || matches!(cause.downcast_ref(), Some(Failure::Failed { class: Class::Transient, .. }))
+                || matches!(cause.downcast_ref(), Some(BusError::Unavailable { .. }))
+        })
 }
 
 /// The process was stopped before it began its work. A command that runs until it is stopped then exits with 0.

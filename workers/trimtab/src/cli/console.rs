@@ -63,7 +63,7 @@ async fn start(
         Some(file) => open_snapshot(deployment, file).await?,
         None => connect_targets(deployment, journal.clone()).await?,
     };
-    let routes = deployment.start_console(ConsoleOptions { scope, journal, source }).await?;
+    let routes = deployment.start_console(ConsoleOptions { scope, journal, source })?;
     // A console without a usable key cannot approve plans, and shows that itself.
     let signer = (config.mode == RunMode::Apply).then(|| roles::signer(config, "console").ok()).flatten();
     let signing_keys = signer.iter().map(Signer::public_key).collect();

@@ -6,6 +6,7 @@ mod console;
 mod console_parts;
 mod credentials_check;
 mod kind;
+mod late_console;
 mod lifecycle;
 mod status;
 mod watchdog;
@@ -22,6 +23,7 @@ use trimtab_events::Scope;
 use trimtab_executor::Executor;
 use trimtab_runtime::retry::Delays;
 use trimtab_scanner::follow::FollowState;
+use trimtab_target_api::internal::response_timeout;
 
 pub(crate) use self::console::ConsoleOptions;
 pub(crate) use self::console_parts::PlanSource;
@@ -31,12 +33,16 @@ pub(crate) use self::watchdog::watch_start_up;
 pub(crate) use self::workers::LocalWorkers;
 use super::Context;
 use crate::config::ProcessConfig;
-use crate::error::{describe_error, is_usage_error, unless_stopped};
+use crate::error::{describe_error, is_outage, is_usage_error, unless_stopped};
 use crate::process::Process;
 use crate::wiring::{ConnectedTarget, StoreAccess};
 
 /// The delays between attempts to start a target that is down.
-const RECONNECT: Delays = Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
+pub(super) const RECONNECT: Delays =
+    Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
+
+/// How long the start-up waits for a single target, so that a misconfigured process does not report that it runs.
+const FIRST_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// The targets of a command, and the resources that they share.
 pub(crate) struct Deployment {
@@ -120,27 +126,29 @@ impl Deployment {
 
     /// Starts every target with `start`, which must not start a worker before its last step that can fail.
     ///
-    /// A single target is started before this returns, and its failure is the command's. Several are started in the
-    /// background, and each is retried while it is down.
+    /// A target is retried in the background while it is down. Any other failure of a single target ends the process.
     pub(crate) async fn start_targets<F, Fut>(&self, start: F) -> anyhow::Result<()>
     where
         F: Fn(Process) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = anyhow::Result<Started>> + Send,
     {
-        if let [only] = self.targets.as_slice() {
-            return unless_stopped(&self.root.stop, only.start(&start)).await.map(drop);
-        }
+        let is_alone = !self.has_several();
         for target in self.targets.clone() {
             let (start, failure, stop) = (start.clone(), self.failure.clone(), self.root.stop.clone());
             let span = info_span!("target", name = target.name());
             let starting = async move {
-                if let Some(Err(e)) = stop.run_until_cancelled(target.start_with_retries(start)).await {
-                    let e = e.context(format!("target {}", target.name()));
+                if let Some(Err(e)) = stop.run_until_cancelled(target.start_with_retries(start, is_alone)).await {
                     failure.lock().get_or_insert(e);
                     stop.cancel();
                 }
             };
             self.root.tasks.spawn(starting.instrument(span).boxed());
+        }
+        if let [only] = self.targets.as_slice() {
+            let mut states = only.state.subscribe();
+            let attempted = states.wait_for(|state| !matches!(state, Err(NotStarted::Connecting))).map(drop);
+            let waited = tokio::time::timeout(response_timeout(FIRST_ATTEMPT), attempted);
+            unless_stopped(&self.root.stop, waited.map(|_| Ok(()))).await?;
         }
         Ok(())
     }
@@ -165,31 +173,43 @@ impl Target {
     where
         Fut: Future<Output = anyhow::Result<Started>>,
     {
+        self.attempt(start).await.inspect_err(|e| self.report_failure(e))
+    }
+
+    async fn attempt<Fut>(&self, start: impl Fn(Process) -> Fut) -> anyhow::Result<Arc<Started>>
+    where
+        Fut: Future<Output = anyhow::Result<Started>>,
+    {
         if let Ok(started) = &*self.state.borrow() {
             return Ok(started.clone());
         }
         let (process, quotas) = self.process.with_own_quotas();
-        let result = start(process).await.map(Arc::new);
-        if result.is_ok() {
-            quotas.disarm();
-        }
-        drop(
-            self.state
-                .send_replace(result.as_ref().cloned().map_err(|e| NotStarted::Failed { summary: describe_error(e) })),
-        );
-        result
+        let started = Arc::new(start(process).await?);
+        quotas.disarm();
+        drop(self.state.send_replace(Ok(started.clone())));
+        Ok(started)
     }
 
-    /// Fails only on a configuration error in the first attempt. Later, other targets are already at work.
-    async fn start_with_retries<Fut>(&self, start: impl Fn(Process) -> Fut) -> anyhow::Result<()>
+    fn report_failure(&self, error: &anyhow::Error) {
+        drop(self.state.send_replace(Err(NotStarted::Failed { summary: describe_error(error) })));
+    }
+
+    /// One of several fails only on a configuration error in the first attempt. Later, the others are already at work.
+    async fn start_with_retries<Fut>(&self, start: impl Fn(Process) -> Fut, is_alone: bool) -> anyhow::Result<()>
     where
         Fut: Future<Output = anyhow::Result<Started>>,
     {
         for attempt in 1.. {
-            match self.start(&start).await {
+            match self.attempt(&start).await {
                 Ok(_) => break,
-                Err(e) if attempt == 1 && is_usage_error(&e) => return Err(e),
-                Err(e) => warn!(error = describe_error(&e), "cannot start the target; retrying"),
+                Err(e) if is_alone && !is_outage(&e) => return Err(e),
+                Err(e) if attempt == 1 && is_usage_error(&e) => {
+                    return Err(e.context(format!("target {}", self.name())));
+                }
+                Err(e) => {
+                    warn!(error = describe_error(&e), "cannot start the target; retrying");
+                    self.report_failure(&e);
+                }
             }
             tokio::time::sleep(RECONNECT.after(attempt)).await;
         }

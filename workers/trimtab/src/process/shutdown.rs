@@ -20,6 +20,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the audit worker continues after the last action. On NATS, other processes can keep its queue filled.
 const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The namespaces of one attempt to start a target.
+#[derive(Clone)]
+pub(super) struct Woken {
+    namespaces: Arc<Namespaces>,
+    abandoned: CancellationToken,
+}
+
 impl Process {
     /// A token that is cancelled after `stop`, once the actions in flight have ended and their outcomes are counted.
     pub(crate) fn stop_after_outcomes(&self) -> CancellationToken {
@@ -42,12 +49,15 @@ impl Process {
     }
 
     pub(super) fn release_at_shutdown(&self, namespaces: Arc<Namespaces>) {
-        self.namespaces.lock().push(namespaces);
+        let mut all = self.namespaces.lock();
+        // Each failed attempt to start would keep its connections. The store lists what it has woken.
+        all.retain(|woken| !woken.abandoned.is_cancelled());
+        all.push(Woken { namespaces, abandoned: self.stop_quotas.clone() });
     }
 
     async fn release_namespaces(&self) {
         let all = self.namespaces.lock().clone();
-        futures::future::join_all(all.iter().map(|namespaces| namespaces.release())).boxed().await;
+        futures::future::join_all(all.iter().map(|woken| woken.namespaces.release())).boxed().await;
     }
 
     /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.

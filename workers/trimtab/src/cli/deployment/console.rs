@@ -28,11 +28,15 @@ impl Deployment {
     ///
     /// The pages of a single target are at the root. Each of several has its own prefix, and shows why it has not
     /// started until it has.
-    pub(crate) async fn start_console(&self, options: ConsoleOptions) -> anyhow::Result<Option<Router>> {
+    pub(crate) fn start_console(&self, options: ConsoleOptions) -> anyhow::Result<Option<Router>> {
         let root = &self.root;
         let Some(access) = root.console_access()? else { return Ok(None) };
         if let [only] = self.targets.as_slice() {
-            return Ok(Some(trimtab_console::routes(only.started().await.start_console(&options, access, None)?)));
+            let state = only.state.borrow().clone();
+            return Ok(Some(match state {
+                Ok(started) => trimtab_console::routes(started.start_console(&options, access, None)?),
+                Err(_) => self.start_console_later(only.clone(), options, access),
+            }));
         }
         let describe = |Target { process, .. }: &Target| MemberTarget {
             name: process.config.target().to_owned(),

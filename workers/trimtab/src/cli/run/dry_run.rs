@@ -10,11 +10,11 @@ use trimtab_runtime::journal::Journal;
 
 use super::{WithStorage, interrupted_exit, with_notes};
 use crate::api::planning::{History, PlanInput, PlanSession, ScanRequest, open_evidence_log};
-use crate::cli::deployment::watch_start_up;
+use crate::cli::deployment::{RECONNECT, watch_start_up};
 use crate::cli::planning::{self, Findings, TargetRow, Total};
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
-use crate::error::{describe_error, unless_stopped};
+use crate::error::{describe_error, is_outage, unless_stopped};
 
 /// A target and its schedule.
 struct Scheduled<'a> {
@@ -35,6 +35,7 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
     let mut rows: Vec<TargetRow> = Vec::new();
     let next_step =
         format!("Dry run: {} To execute actions, add --apply.", planning::describe_changes(configs).to_lowercase());
+    let mut outages = 0;
     loop {
         // Opened for each round, so that other commands can use the state directory in between.
         let session = unless_stopped(stop, PlanSession::open(configs, History::RecordIfPossible, stop)).await?;
@@ -50,6 +51,13 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
         // A scan that is stopped first releases what it has woken.
         let scanned = join_all(scans).await.into_iter().collect::<anyhow::Result<Vec<_>>>();
         session.close().await;
+        if let Some(e) = scanned.as_ref().err().filter(|e| configs[0].every.is_some() && is_outage(e)) {
+            tracing::warn!(error = describe_error(e), "cannot scan the target; retrying");
+            outages += 1;
+            stop.run_until_cancelled(tokio::time::sleep(RECONNECT.after(outages))).await;
+            continue;
+        }
+        outages = 0;
         // From one instant, so that targets with the same interval stay in the same round.
         let ended = Instant::now();
         due.iter_mut().for_each(|target| target.due = target.config.every.map(|every| ended + every));

@@ -7,6 +7,7 @@ use super::once::run_once;
 use crate::cli::deployment::{ConsoleOptions, Deployment, LocalWorkers, PlanSource, ProcessKind};
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::error::unless_stopped;
 use crate::wiring;
 
 /// Runs the workers until they are stopped or, unless `repeats`, for one scan.
@@ -39,13 +40,18 @@ async fn start(
     // A single scan of several targets neither retries one nor waits for it: each connects when it is scanned.
     if repeats || !deployment.has_several() {
         let shared = workers.clone();
-        deployment.start_targets(move |process| shared.clone().connect(process)).await?;
+        let connect = move |process| shared.clone().connect(process);
+        if repeats {
+            deployment.start_targets(connect).await?;
+        } else {
+            unless_stopped(&deployment.root.stop, deployment.targets[0].start(connect)).await?;
+        }
         let options = ConsoleOptions {
             scope: scope.clone(),
             journal: workers.journal.clone(),
             source: PlanSource::BesideScanner,
         };
-        let routes = deployment.start_console(options).await;
+        let routes = deployment.start_console(options);
         console = routes.inspect_err(|e| warn!("the console is disabled: {e}")).ok().flatten();
     }
     deployment.start_status_reporting(context.registry.clone(), workers.status(), console).await?;
