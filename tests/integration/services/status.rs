@@ -171,3 +171,29 @@ fn without_a_bus_the_state_directory_is_read() {
     assert_eq!(problems(&status), set(&["scan-stopped jetstream"]));
     assert_eq!((&status["workers"], &status["targets"][0]["last_scan"]["proposed"]["acts"]), (&Value::Null, &json!(1)));
 }
+
+#[test]
+#[ignore = "needs nats-server"]
+fn different_clusters_are_a_problem_and_unreadable_sizes_are_a_note() {
+    let users = "authorization { users: [{ user: all, password: x },
+        { user: old, password: x, permissions: { publish: { deny: ['$JS.API.STREAM.INFO.TT_DEC'] } } }] }";
+    let (bus, state) = (NatsRig::builder().extra_config(users).start().unwrap(), tempfile::tempdir().unwrap());
+    let (servers, (seed, key)) = ([start_server(), start_server()], new_key(state.path(), "seed"));
+    servers.iter().for_each(|(_, account)| account.seed_stream("EVENTS", &[]));
+    let worker = |args: &[&str], server: usize| {
+        let addresses = ["--nats", &bus.url_as("all", "x"), "--from", &servers[server].0.url()];
+        start(args[0], state.path(), &[args, &addresses].concat(), &[]).unwrap()
+    };
+    let executor = ["executor", "--apply", "--seed-file", &seed, "--trust-decider", &key];
+    let status = || run(state.path(), &["status", "--nats", &bus.url_as("old", "x"), "--output", "json"]);
+    let (_scanner, mut wrong) = (worker(&["scanner"], 0), worker(&executor, 1));
+    eventually!("the problem", problems(&status().json()), |found| *found == set(&["different-clusters jetstream"]));
+    wrong.stop().unwrap();
+    let _right = worker(&executor, 0);
+    let clean =
+        eventually!("no problem", status(), |status| status.code == 0 && status.json()["workers"][1].is_object());
+    assert!(
+        rows(&clean.json()["notes"], &["kind"]).contains("size-unknown") && !clean.err.contains("ERROR"),
+        "{clean:?}"
+    );
+}

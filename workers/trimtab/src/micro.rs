@@ -5,7 +5,7 @@
 //! applies to processes that start later: `nats consumer pause TT_DEC executor 1h`, or `executor-<target>` on a bus
 //! with several targets.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use async_nats::service::endpoint::Endpoint;
 use async_nats::service::{Service, ServiceExt};
@@ -49,6 +49,9 @@ pub(crate) struct Advertised {
     pub(crate) any_target: bool,
 }
 
+/// Returns the number of the cluster behind each target. A target can connect after the service has started.
+pub(crate) type Clusters = Box<dyn Fn() -> BTreeMap<String, usize> + Send + Sync>;
+
 /// The status subject of a role. Every process of the role replies.
 pub fn subject(role: &str) -> String {
     format!("trimtab.status.{role}")
@@ -57,7 +60,7 @@ pub fn subject(role: &str) -> String {
 /// Serves status requests until `ended` is cancelled. A failure is only logged, because the process works without the
 /// service.
 pub async fn serve(client: async_nats::Client, status: Status, ended: CancellationToken) {
-    register(client, status, None, ended).await.await;
+    register(client, status, None, Box::new(BTreeMap::new), ended).await.await;
 }
 
 /// Registers the service, with `advertised` in its metadata, and returns the task that does the rest of [`serve`].
@@ -65,6 +68,7 @@ pub(crate) async fn register(
     client: async_nats::Client,
     status: Status,
     advertised: Option<Advertised>,
+    clusters: Clusters,
     ended: CancellationToken,
 ) -> impl Future<Output = ()> {
     let started = ended.run_until_cancelled(start_service(client, &status, advertised)).await;
@@ -72,7 +76,7 @@ pub(crate) async fn register(
         let Some(started) = started else { return };
         let serving = async {
             let (_service, endpoint) = started?;
-            answer_requests(endpoint, &status).await
+            answer_requests(endpoint, &status, clusters).await
         };
         if let Some(Err(e)) = ended.run_until_cancelled(serving).await {
             warn!(role = status.role, error = %e, "the NATS micro service failed; the process continues without it");
@@ -108,7 +112,7 @@ async fn start_service(
     Ok((service, endpoint))
 }
 
-async fn answer_requests(mut endpoint: Endpoint, status: &Status) -> Result<(), async_nats::Error> {
+async fn answer_requests(mut endpoint: Endpoint, status: &Status, clusters: Clusters) -> Result<(), async_nats::Error> {
     while let Some(request) = endpoint.next().await {
         let checks = judge(&status.checks).await;
         let ready = is_ready(&checks);
@@ -119,7 +123,7 @@ async fn answer_requests(mut endpoint: Endpoint, status: &Status) -> Result<(), 
         let reply = json!({
             "role": status.role, "instance": status.instance, "target": status.target,
             "version": env!("CARGO_PKG_VERSION"),
-            "ready": ready, "checks": checks,
+            "ready": ready, "checks": checks, "clusters": clusters(),
         });
         request.respond(Ok(reply.to_string().into())).await?;
     }

@@ -21,7 +21,7 @@ use trimtab_events::internal::count;
 
 /// The key-value buckets. The last one, for disk reports, is the only one that the workers do not need.
 #[cfg(feature = "nats")]
-const BUCKETS: [&str; 9] = [
+pub(super) const BUCKETS: [&str; 9] = [
     trimtab_state::scans::BUCKET,
     trimtab_state::quota::BUCKET,
     trimtab_state::sightings::BUCKET,

@@ -2,6 +2,8 @@
 
 mod bus;
 #[cfg(feature = "nats")]
+mod capacity;
+#[cfg(feature = "nats")]
 mod discovery;
 mod print;
 
@@ -61,13 +63,14 @@ async fn read_report(
     let backends = wiring::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
     let guard = open_guard(config, backends.store.clone(), wiring::StoreAccess::ReadOnly);
-    let (mut pipeline, scanned, stopped, mut found) = tokio::join!(
+    let (mut pipeline, scanned, stopped, full, mut found) = tokio::join!(
         read_pipeline(&backends, Patience::Thorough),
         scans.scanned_targets(),
         stopped_targets(&scans, selected),
+        bus::check_capacity(&backends),
         protection_problems(&guard, sections)
     );
-    found.extend(stopped);
+    found.extend(stopped.into_iter().chain(full));
     let mut active: BTreeSet<String> = selected.iter().cloned().collect();
     let mut shown = active.clone();
     if selected.is_empty() {
@@ -88,7 +91,7 @@ async fn read_report(
     }
     let dead_letters = bus::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
-    let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
+    let (notes, problems) = found.into_iter().partition(|problem| problem.kind.is_note());
     Ok(Report { store: wiring::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
 }
 

@@ -30,6 +30,7 @@ pub fn diagnose(pipeline: &Pipeline, targets: &BTreeSet<String>) -> Vec<Problem>
             }
         }
         if let Some(target) = target {
+            found.extend(different_clusters(pipeline, target));
             found.extend(different_rules(pipeline, target));
             found.extend(untrusted_keys(pipeline, target));
         }
@@ -58,7 +59,8 @@ fn queue_problem(pipeline: &Pipeline, role: Role, target: Option<&str>) -> Optio
     };
     let (until, stream, consumer) = (queue.paused_until?, queue.stream, &queue.consumer);
     let message = format!(
-        "consumer {consumer} is paused until {until:.0}; resume it with `nats consumer resume {stream} {consumer}`"
+        "consumer {consumer} is paused until {until:.0}; as the NATS admin user, run \
+         `nats consumer resume {stream} {consumer} --force`"
     );
     Some(Problem::new(Kind::Paused, queue.target.as_deref(), &message))
 }
@@ -106,6 +108,23 @@ fn readiness(worker: &Worker, target: Option<&str>) -> Vec<Problem> {
         (of.is_none() || of == target).then(|| Problem::new(Kind::NotReady, of, &message))
     };
     worker.failed_checks().filter_map(problem).collect()
+}
+
+fn different_clusters(pipeline: &Pipeline, target: &str) -> Vec<Problem> {
+    let connected = || pipeline.workers().filter_map(|worker| Some((worker, worker.clusters.get(target)?)));
+    let Some((first, wanted)) = connected().min_by_key(|(worker, _)| !worker.has_role(Role::Scanner)) else {
+        return Vec::new();
+    };
+    let problem = |(worker, _): (&Worker, _)| {
+        let message = format!(
+            "{} and {} see different clusters behind target {target}, so proposed actions may not run; compare their \
+             addresses with `trimtab config check`, and restart both with the same --config",
+            worker.name(),
+            first.name()
+        );
+        Problem::new(Kind::DifferentClusters, Some(target), &message)
+    };
+    connected().filter(|(_, number)| *number != wanted).map(problem).collect()
 }
 
 fn different_rules(pipeline: &Pipeline, target: &str) -> Vec<Problem> {

@@ -28,6 +28,8 @@ pub struct Worker {
     pub targets: BTreeMap<String, Option<String>>,
     /// The result of each readiness check: `ok`, or the cause. `None` if the process did not report them.
     pub checks: Option<BTreeMap<String, String>>,
+    /// The number that the store has for the cluster behind each connected target.
+    pub clusters: BTreeMap<String, usize>,
     /// `None` for release 0.1.0.
     pub keys: Option<Keys>,
 }

@@ -14,6 +14,8 @@ pub enum Kind {
     Protections,
     /// An action had an unplanned effect.
     TargetStopped,
+    /// The processes of one target are connected to different clusters.
+    DifferentClusters,
     DifferentRules,
     UntrustedKey,
     MissingQueue,
@@ -23,11 +25,31 @@ pub enum Kind {
     OldWorker,
     NotReady,
     Paused,
+    /// A bucket is full or nearly full.
+    BucketFull,
+    /// A work queue is full or nearly full.
+    QueueFull,
     ScanStopped,
     ScanStalled,
+    RequestBacklog,
+    ScanIncomplete,
+    ScanOverdue,
+    ActionsStalled,
+    ActionsSkipped,
+    /// Due work is in progress.
+    WorkPending,
     DeadLetters,
     /// Something could not be read.
     Unknown,
+    /// The user may not read how full some streams are, as with the permissions of release 0.1.0.
+    SizeUnknown,
+}
+
+impl Kind {
+    /// Whether such a finding leaves the exit code at 0.
+    pub fn is_note(self) -> bool {
+        matches!(self, Kind::IdleRole | Kind::WorkPending | Kind::SizeUnknown)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]

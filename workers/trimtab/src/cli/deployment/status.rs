@@ -130,7 +130,14 @@ impl Deployment {
         let (instance, target) = (root.instance.clone(), self.names().join(","));
         let bus_check = Vec::from_iter(checks.iter().find(|check| check.name == "bus").cloned());
         let service = crate::micro::Status { role: status.kind.name(), instance, target, checks };
-        let serving = crate::micro::register(nats.client(), service, Some(advertised), root.ended.clone()).await;
+        let targets = self.targets.clone();
+        let cluster_of = |target: &Target| {
+            let started = target.state.borrow().clone().ok()?;
+            started.live.is_some().then(|| (target.name().to_owned(), started.process.cluster_number))
+        };
+        let clusters = Box::new(move || targets.iter().filter_map(cluster_of).collect());
+        let serving =
+            crate::micro::register(nats.client(), service, Some(advertised), clusters, root.ended.clone()).await;
         root.status_tasks.spawn(serving.boxed());
         // The server does not confirm subscriptions, but it has processed them when it answers a later request.
         http::judge(&bus_check).await;

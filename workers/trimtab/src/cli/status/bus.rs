@@ -62,3 +62,13 @@ pub(super) async fn count_dead_letters(backends: &Backends, problems: &mut Vec<P
     let _ = (backends, problems);
     None
 }
+
+/// The buckets and work queues that are nearly full.
+pub(super) async fn check_capacity(backends: &Backends) -> Vec<Problem> {
+    #[cfg(feature = "nats")]
+    if let Some(nats) = &backends.nats {
+        return super::capacity::check(nats).await;
+    }
+    let _ = backends;
+    Vec::new()
+}

@@ -65,6 +65,8 @@ struct StatusReply {
     instance: String,
     target: String,
     checks: BTreeMap<String, String>,
+    #[serde(default)]
+    clusters: BTreeMap<String, usize>,
 }
 
 /// Fails unless every service has either replied or is known to have no process.
@@ -86,14 +88,15 @@ async fn find_service(client: &Client, role: &str, patience: Patience) -> Result
     for ServiceInfo { version, mut metadata } in services {
         let [instance, target] = ["instance", "target"].map(|key| metadata.remove(key).unwrap_or_default());
         let reply = replies.iter().position(|reply| reply.instance == instance && reply.target == target);
-        let checks = reply.map(|at| replies.swap_remove(at).checks);
+        let reply = reply.map(|at| replies.swap_remove(at));
+        let (checks, clusters) = reply.map(|reply| (Some(reply.checks), reply.clusters)).unwrap_or_default();
         let (targets, keys) = match metadata.get(ADVERTISED).and_then(|text| serde_json::from_str(text).ok()) {
             Some(Advertised { targets, signing_keys: signing, trusted_deciders, trusted_executors, .. }) => {
                 (targets.into_iter().collect(), Some(Keys { signing, trusted_deciders, trusted_executors }))
             }
             None => ([(target, None)].into(), None),
         };
-        workers.push(Worker { role: role.to_owned(), instance, version, targets, checks, keys });
+        workers.push(Worker { role: role.to_owned(), instance, version, targets, checks, clusters, keys });
     }
     workers.sort_by(|one, other| one.instance.cmp(&other.instance));
     Ok(workers)
