@@ -154,6 +154,20 @@ groups:
           description: "The brokers accepted the calls, but the metadata shows no effect."
           runbook_url: docs/runbook.md#trimtabnothingfreed
 
+      # `unless` also fires if no process reports outcomes. The 300 s allow for different clocks.
+      - alert: TrimtabDueWorkNotDone
+        expr: |
+          (max by (job, target) (max_over_time(trimtab_work_due_timestamp_seconds[1d])) > time() - 7 * 86400)
+            unless (max by (job, target) (max_over_time(trimtab_work_done_timestamp_seconds[8d]))
+              > max by (job, target) (max_over_time(trimtab_work_due_timestamp_seconds[1d])) - 300)
+            unless (max by (job, target) (max_over_time(trimtab_work_done_timestamp_seconds[1h])) > time() - 3600)
+        for: 3h
+        labels: { severity: warning }
+        annotations:
+          summary: "Work is due on target {{ $labels.target }} of {{ $labels.job }}, and nothing was freed"
+          description: "A scan proposed actions, and none is known to have had an effect for 3 hours. See `trimtab status`."
+          runbook_url: docs/runbook.md#trimtabdueworknotdone
+
       - alert: TrimtabNotFollowing
         expr: max by (job, target) (trimtab_follow_watching) == 0
         for: 15m

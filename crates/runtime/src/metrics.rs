@@ -7,6 +7,7 @@ mod catalog;
 mod declaration;
 mod instruments;
 mod recovery;
+pub(crate) mod work;
 mod workers;
 
 pub use self::catalog::*;

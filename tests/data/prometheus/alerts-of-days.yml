@@ -43,3 +43,34 @@ tests:
     alert_rule_test:
       - { eval_time: 2h, alertname: TrimtabNothingFreed, exp_alerts: [] }
       - { eval_time: 30h, alertname: TrimtabNothingFreed, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
+
+  - name: due work is done on some targets only
+    interval: 30m
+    input_series:
+      # Every scrape falls between a scan and its actions.
+      - { series: 'trimtab_work_due_timestamp_seconds{job="a", instance="scanner", target="busy"}', values: '0+1800x24' }
+      - { series: 'trimtab_work_done_timestamp_seconds{job="a", instance="audit", target="busy"}', values: '_ 10+1800x23' }
+      # The audit worker exits, and the executor's clock is behind.
+      - { series: 'trimtab_work_due_timestamp_seconds{job="a", instance="scanner", target="finished"}', values: '_ 1000x23' }
+      - { series: 'trimtab_work_done_timestamp_seconds{job="a", instance="audit", target="finished"}', values: '_ 990' }
+      # One scan, a restart of the scanner, and no executor or audit worker.
+      - { series: 'trimtab_work_due_timestamp_seconds{job="a", instance="scanner", target="alone"}', values: '_ 1000' }
+      - { series: 'trimtab_work_due_timestamp_seconds{job="a", instance="scanner", target="stalls"}', values: '0+1800x24' }
+      - { series: 'trimtab_work_done_timestamp_seconds{job="a", instance="audit", target="stalls"}', values: '0+1800x4 7200x13 34200+1800x5' }
+    alert_rule_test:
+      - eval_time: 3h
+        alertname: TrimtabDueWorkNotDone
+        exp_alerts: []
+      - eval_time: 4h
+        alertname: TrimtabDueWorkNotDone
+        exp_alerts:
+          - { exp_labels: { severity: warning, job: a, target: alone } }
+      - eval_time: 8h
+        alertname: TrimtabDueWorkNotDone
+        exp_alerts:
+          - { exp_labels: { severity: warning, job: a, target: alone } }
+          - { exp_labels: { severity: warning, job: a, target: stalls } }
+      - eval_time: 11h
+        alertname: TrimtabDueWorkNotDone
+        exp_alerts:
+          - { exp_labels: { severity: warning, job: a, target: alone } }

@@ -7,6 +7,7 @@ use trimtab_events::{Status, Verdict};
 use trimtab_target_api::Skipped;
 use trimtab_target_api::internal::last_check::{CANCELLED, STOPPED};
 
+use super::work::{WORK_DONE, WORK_DUE};
 use super::{Declaration, Kind, Label, Values};
 use crate::internal::TARGET_STOPPED;
 
@@ -24,7 +25,7 @@ macro_rules! declare {
             };
         )*
         /// All metrics, in the order of the documentation.
-        pub static ALL: &[&Declaration] = &[$(&$id,)* &TARGET_STOPPED];
+        pub static ALL: &[&Declaration] = &[$(&$id,)* &TARGET_STOPPED, &WORK_DUE, &WORK_DONE];
     };
 }
 

@@ -8,6 +8,7 @@ use super::catalog::{
     FOLLOW_REQUESTS, FOLLOW_WATCHING, FREED, HANDLE, LEDGERS, OPERATIONS, OUTCOMES, SCAN_ACTS, SCAN_CANDIDATES,
     SCAN_COMPLETE, SCAN_INTERVAL, SCAN_PROPOSED, SCAN_SEEN, SCAN_TOPICS, SCAN_UNKNOWN, SCANS, SKIP_REASONS, SKIPPED,
 };
+use super::work::WorkTimes;
 use super::{Counter, Gauge, Histogram};
 
 /// The instruments of the workers.
@@ -40,6 +41,7 @@ pub struct Metrics {
     seen: Gauge,
     proposed: Gauge,
     acts: Gauge,
+    pub(super) work: WorkTimes,
 }
 
 impl Metrics {
@@ -69,6 +71,7 @@ impl Metrics {
             complete: SCAN_COMPLETE.gauge().for_target(target),
             seen: SCAN_SEEN.gauge().for_target(target),
             proposed: SCAN_PROPOSED.gauge().for_target(target),
+            work: WorkTimes::new(),
             acts: SCAN_ACTS.gauge().for_target(target),
         }
     }
@@ -97,6 +100,7 @@ impl Metrics {
 
     /// Counts an outcome.
     pub fn outcome(&self, outcome: &Outcome) {
+        self.work.record_outcome(outcome);
         self.outcomes.add(1, &[outcome.status.name()]);
         if outcome.status == Status::Skipped {
             let rule = outcome.reasons.first().map(|reason| &*reason.rule).unwrap_or_default();

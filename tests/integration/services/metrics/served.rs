@@ -94,6 +94,7 @@ fn prometheus_values_match_the_audit_log() {
     // The series exists before the first failure.
     wait_for(r#"trimtab_outcomes_total{status="failed"}"#, 0.0);
     wait_for(r#"sum(trimtab_events_handled_total{role="executor",result="done"})"#, 2.0);
+    wait_for("trimtab_work_done_timestamp_seconds >= bool trimtab_work_due_timestamp_seconds - 300", 1.0);
     wait_for("trimtab_scan_stopped", 0.0);
     wait_for("trimtab_target_stopped", 0.0);
     wait_for("min(trimtab_check)", 1.0);

@@ -24,7 +24,12 @@ async fn use_every_instrument() {
     metrics.init_role(Role::Scanner);
     metrics.set_scan_interval(None);
     let scan = ScanRef { id: uuid::Uuid::nil(), fence: 0 };
-    metrics.record_full_scan(&ScanReport::begun(scan, "test", &Scope::default(), 0));
+    let mut report = ScanReport::begun(scan, "test", &Scope::default(), 0);
+    metrics.record_full_scan(&report);
+    for acts in [0, 1] {
+        report.proposed.acts = acts;
+        trimtab_runtime::internal::record_due_work(&metrics, &report);
+    }
     metrics.handle.record(1.0, &["scanner"]);
     metrics.events.add(1, &["scanner", "done"]);
     FollowMetrics::new().lag.set(1.0, &[]);
