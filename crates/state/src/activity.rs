@@ -3,11 +3,13 @@
 
 mod actions;
 pub(crate) mod history;
+pub(crate) mod in_flight;
 mod marks;
 mod notes;
 mod pages;
 mod protections;
 pub(crate) mod spelling;
+pub(crate) mod sweep;
 mod undo;
 pub(crate) mod visits;
 
@@ -15,7 +17,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trimtab_bus::{Expect, Store};
+use trimtab_bus::{BusError, Expect, Store};
 use trimtab_events::{Mark, Protection, SubscriberCandidate, key_of, subscriber_subject};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Batcher;
@@ -87,6 +89,19 @@ impl Activity {
 
     async fn put<T: Serialize>(&self, bucket: &str, key: &str, value: &T, expect: Expect) -> Result<(), Failure> {
         documents::put(self.store.as_ref(), bucket, key, value, expect).await
+    }
+
+    /// Deletes a document unless it has changed since it was read.
+    async fn delete_unchanged(&self, bucket: &str, key: &str, revision: u64) -> Result<(), Failure> {
+        match self.store.delete(bucket, key, Expect::Revision(revision)).await {
+            Err(BusError::Conflict { .. }) => Ok(()),
+            deleted => Ok(deleted?),
+        }
+    }
+
+    /// The key, revision and value of this target's documents whose keys have `kind` before the target's name.
+    async fn revisions<T: DeserializeOwned>(&self, bucket: &str, kind: &str) -> Result<Vec<(String, u64, T)>, Failure> {
+        list_documents(self.store.as_ref(), bucket, &format!("{kind}{}/", self.target)).await
     }
 
     /// Adds the current marks, protections and action notes to the subscribers of a log that was read for revalidation.

@@ -15,6 +15,7 @@ mod faults;
 mod metrics;
 mod mock_binary_port;
 mod nats_cli;
+mod pauses;
 mod protection_store;
 mod protections;
 mod pulsar_admin_api;

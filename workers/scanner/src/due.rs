@@ -61,6 +61,13 @@ impl ShardDocument {
         listed.into_iter().chain(self.more_ms).min()
     }
 
+    /// The latest due time, or time of a proposal.
+    fn last_ms(&self) -> Option<i64> {
+        let proposed = self.proposed.values().filter_map(|proposal| proposal.scan.get_timestamp());
+        let proposed = proposed.map(|at| signed(at.to_unix().0).saturating_mul(1000));
+        proposed.chain(self.due.last().map(|(at, _)| *at)).chain(self.more_ms).max()
+    }
+
     /// Replaces the due times of the topics in `names`.
     fn replace_due_times(&mut self, names: &HashSet<String>, new: impl Iterator<Item = (i64, String)>) {
         self.due.retain(|(_, name)| !names.contains(name));
@@ -148,6 +155,18 @@ impl DueIndex {
             }
         }
         Ok(all)
+    }
+
+    /// Deletes the documents whose due times and proposals all lie before `cutoff_ms`.
+    pub(crate) async fn remove_before(&self, cutoff_ms: i64) -> Result<(), Failure> {
+        let mut listing = Listing::new(self.store.as_ref(), BUCKET, "due/", 32);
+        while let Some(document) = listing.next().await? {
+            let stored = serde_json::from_slice::<ShardDocument>(&document.value);
+            if stored.is_ok_and(|stored| stored.target == self.target && stored.last_ms() < Some(cutoff_ms)) {
+                self.store.delete(BUCKET, &document.key, Expect::Revision(document.revision)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The earliest due time of a shard.
@@ -366,6 +385,20 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const NOW: i64 = 1_800_000_000_000;
     const SHARD: &str = "t/n";
+
+    #[tokio::test]
+    async fn only_empty_and_outdated_documents_of_the_target_are_removed() {
+        let store: Arc<dyn Store> = Arc::new(trimtab_bus::MemoryStore::default());
+        let [own, other] = ["own", "other"].map(|target| DueIndex::new(store.clone(), target));
+        for (index, shard, at) in
+            [(&own, "empty", None), (&own, "gone", Some(1)), (&own, "due", Some(NOW)), (&other, "down", Some(1))]
+        {
+            index.update(shard, |stored| stored.more_ms = at).await.unwrap();
+        }
+        own.remove_before(NOW - HOUR).await.unwrap();
+        let left = store.list(BUCKET, "due/", None, 9).await.unwrap().into_iter().map(|document| document.key);
+        assert_eq!(left.collect::<HashSet<_>>(), [own.key("due"), other.key("down")].into());
+    }
 
     /// A topic with two ledgers and 1 hour of retention, whose first ledger was closed `closed_ms_ago`.
     fn topic(name: &str, closed_ms_ago: i64) -> LedgerCandidate {

@@ -11,13 +11,15 @@ use trimtab_runtime::worker::Failure;
 
 use super::{Activity, MARKS, OWN};
 
+pub(super) const ACTED: &str = "acted.";
+
 /// The keys that one action wrote.
 pub struct ActionRecords(Vec<String>);
 
 impl Activity {
     /// Outside the prefix that scans list in the same bucket.
     fn actions_prefix(&self, subscriber: &str) -> String {
-        format!("acted.{}/", self.key(subscriber))
+        format!("{ACTED}{}/", self.key(subscriber))
     }
 
     /// Records the action for each marked subscriber that it may pause, move or delete.

@@ -7,6 +7,7 @@
 //! A scan writes the next generation beside the current one, and switches to it once the shard has been read
 //! completely. A crash leaves the current generation intact. Losing the history only delays actions.
 
+mod concurrent;
 mod partial;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,6 +23,7 @@ use trimtab_events::{Evidence, History, Log, Mark, Subscriber, SubscriberCandida
 use trimtab_policy::{StoredProtections, holds, mutant};
 use trimtab_runtime::worker::Failure;
 
+use self::concurrent::is_briefly_paused;
 use self::partial::PartialScan;
 pub use self::partial::with_scope;
 use super::notes::ActionNote;
@@ -68,8 +70,8 @@ impl Activity {
     /// # Errors
     /// If the store cannot be read.
     pub async fn begin(&self) -> Result<ScanHistory, Failure> {
-        let own =
-            self.all::<ActionNote>(OWN).await?.into_iter().map(|(_, own)| (short_key(&own.subject), own)).collect();
+        let own = self.revisions::<ActionNote>(OWN, "").await?.into_iter();
+        let own = own.map(|(_, revision, own)| (short_key(&own.subject), ActionNote { revision, ..own })).collect();
         let protections = self.load_protections().await?;
         let marks = self.marks().await?.into_iter().map(|mark| (short_key(&mark.subject), mark.subject)).collect();
         Ok(ScanHistory { activity: self.clone(), own: Arc::new(own), protections, marks: Arc::new(marks) })
@@ -123,6 +125,7 @@ impl ScanHistory {
             protections: self.protections.clone(),
             marks: self.marks.clone(),
             found: HashSet::new(),
+            deferred: HashSet::new(),
             behind_s: 0,
             prefix,
             inherited: None,
@@ -152,6 +155,8 @@ pub struct ShardHistory {
     marks: Arc<HashMap<u64, String>>,
     /// The subscribers with a mark or an action note that this scan found in the shard.
     found: HashSet<u64>,
+    /// The subscribers that a concurrent action may have changed. They keep their entries, and get no history.
+    deferred: HashSet<u64>,
     /// A lower bound on how far the target's clock is behind the local clock, in seconds.
     behind_s: u32,
     prefix: String,
@@ -198,7 +203,7 @@ impl ShardHistory {
         Ok(())
     }
 
-    fn page_key(prefix: &str, directory: &PageIndex, number: usize) -> String {
+    pub(super) fn page_key(prefix: &str, directory: &PageIndex, number: usize) -> String {
         let PageIndex { generation, by, .. } = directory;
         let generation = if *by == 0 { generation.to_string() } else { format!("{generation}.{by}") };
         format!("{prefix}/{generation}/{number}")
@@ -214,6 +219,7 @@ impl ShardHistory {
         if topic != self.topic {
             self.switch_topic(topic).await?;
         }
+        self.new.scanned = seconds(now_ms);
         protections::attach(&self.protections, log);
         for index in 0..log.subscribers.len() {
             let subject = state_subject(log, &log.subscribers[index].name);
@@ -224,7 +230,9 @@ impl ShardHistory {
             if log.subscribers[index].class != SubscriberClass::User {
                 continue;
             }
-            let (is_known, has_backlog) = (log.subscribers[index].progress.present().is_some(), holds(log, index));
+            let is_paused = is_briefly_paused(log, index);
+            let (is_known, has_backlog) =
+                (log.subscribers[index].progress.present().is_some(), is_paused || holds(log, index));
             if let Some(partial) = &mut self.partial {
                 // A partition outside the scope may have a backlog.
                 if !is_known && !has_backlog {
@@ -257,6 +265,17 @@ impl ShardHistory {
                 None => self.next_entry(key, &subject, subscriber, spelling, now_ms),
             };
             let Some(mut entry) = entry else { continue };
+            let is_first = !self.topic_entries.contains_key(&key);
+            if self.deferred.contains(&key)
+                || (is_first && self.defer_restart((key, &subject), subscriber, entry, now_ms).await?)
+            {
+                // The change may be real, so stored times must not make the subscriber stale either.
+                subscriber.alive_ms = now_ms;
+                continue;
+            }
+            if is_paused {
+                entry = self.without_new_idle_time(key, entry);
+            }
             entry.own_until = entry.own_until.max(seconds(load_ms));
             self.topic_entries.insert(key, entry);
             // Revalidation discounts activity times only for Pulsar.
@@ -519,14 +538,17 @@ impl ShardHistory {
         let expect = self.revision.map_or(Expect::Absent, Expect::Revision);
         self.activity.put(PAGES, &directory, &self.new, expect).await?;
         self.find_deleted_subscribers().await?;
-        let store = &self.activity.store;
         if self.old.firsts.len() > 1 || self.new.firsts.len() > 1 {
             self.delete_old_pages().await?;
         }
         self.obsolete_notes.sort();
         self.obsolete_notes.dedup();
         for subject in &self.obsolete_notes {
-            store.delete(OWN, &self.activity.key(subject), Expect::Anything).await?;
+            let key = short_key(subject);
+            // An action may have noted activity since the scan started.
+            if let Some(note) = self.own.get(&key).filter(|_| !self.deferred.contains(&key)) {
+                self.activity.delete_unchanged(OWN, &self.activity.key(subject), note.revision).await?;
+            }
         }
         let mut to_report = Vec::new();
         for cleared in self.cleared {

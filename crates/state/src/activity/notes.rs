@@ -8,6 +8,9 @@ use trimtab_runtime::worker::Failure;
 use super::visits::Overwritten;
 use super::{Activity, OWN, state_subject};
 
+/// One scan adds a step for each partition. A forgotten step looks like activity, which only delays an action.
+const MAX_CHAIN: usize = 4096;
+
 /// What trimtab's own actions did to a subscriber or found out about it. Keeps scans from mistaking an action for
 /// subscriber activity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +30,9 @@ pub(super) struct ActionNote {
     /// The note is kept for as long as these apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) overwritten: Option<Overwritten>,
+    /// The revision that a scan read.
+    #[serde(skip)]
+    pub(super) revision: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +43,20 @@ pub(super) struct UnpersistedPosition {
 
 impl ActionNote {
     pub(super) fn new(subject: String) -> ActionNote {
-        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, position: None, overwritten: None }
+        ActionNote {
+            subject,
+            chain: Vec::new(),
+            until_ms: 0,
+            alive_ms: 0,
+            position: None,
+            overwritten: None,
+            revision: 0,
+        }
+    }
+
+    pub(super) fn push_progress(&mut self, progress: &str) {
+        self.chain.push(progress.to_owned());
+        self.chain.drain(..self.chain.len().saturating_sub(MAX_CHAIN));
     }
 
     /// Adds the unpersisted position to a subscriber, unless the subscriber has moved since.
@@ -85,7 +104,7 @@ impl Activity {
             Some((own, _)) if own.chain.iter().any(|progress| progress == decided) => own,
             _ => ActionNote { chain: vec![decided.to_owned()], ..ActionNote::new(subject) },
         };
-        own.chain.push(after.clone());
+        own.push_progress(after);
         own.until_ms = now_ms;
         self.put(OWN, &key, &own, expect).await
     }

@@ -8,6 +8,9 @@ pub(super) const PAGE_ENTRIES: usize = 8192;
 
 pub(super) const ENTRY_BYTES: usize = 32;
 
+/// How long the state of a subscriber stays if no scan shows whether it still exists.
+pub(super) const KEEP_UNOBSERVED_S: u32 = 90 * 86_400;
+
 pub(super) const MAGIC: &[u8; 4] = b"TTH1";
 
 /// The history entry of one subscriber.
@@ -68,6 +71,9 @@ pub(super) struct PageIndex {
     /// other's pages.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) by: u64,
+    /// When a scan last found a subscriber in the shard, in seconds since 1970. Release 0.1.0 does not write it.
+    #[serde(default)]
+    pub(super) scanned: u32,
     /// The first topic of each page.
     pub(super) firsts: Vec<String>,
     /// The entries of the last page, in base64.

@@ -2,9 +2,11 @@
 //! A visit renews the stored times of every cursor, and can give a position its other spelling.
 
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 use trimtab_bus::Expect;
 use trimtab_events::{Mark, Subscriber, SubscriberCandidate};
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
 
 use super::notes::ActionNote;
 use super::{Activity, MARKS, OWN, history, state_subject};
@@ -46,6 +48,11 @@ impl Times {
 }
 
 impl ActionNote {
+    /// The latest time in the note.
+    pub(super) fn latest_ms(&self) -> i64 {
+        self.until_ms.max(self.alive_ms).max(self.overwritten.map_or(0, |times| times.after.latest_ms()))
+    }
+
     /// Gives a subscriber its times from before the visits, if it is as the last one left it. Returns whether it is.
     pub(super) fn restore_times(&self, subscriber: &mut Subscriber) -> bool {
         let Some(Overwritten { before, after }) = self.overwritten else { return false };
@@ -89,7 +96,9 @@ pub async fn record_visit(
     if note.chain.last() != Some(from) {
         note.chain = vec![from.clone()];
     }
-    note.chain.extend((from != to).then(|| to.clone()));
+    if from != to {
+        note.push_progress(to);
+    }
     note.overwritten = Some(overwritten);
     if matches!(role, Role::Attempted | Role::Moved) {
         // A topic that stays loaded stores the time of the attach only later.
@@ -113,7 +122,18 @@ pub async fn record_visit(
 pub async fn discount_loads(activity: &Activity, log: &mut SubscriberCandidate, index: usize) -> Result<(), Failure> {
     let subject = state_subject(log, &log.subscribers[index].name);
     let note = activity.document::<ActionNote>(OWN, &activity.key(&subject)).await?;
-    let explained = history::explained_until_ms(activity, log, &subject).await?;
+    let explained = match history::explained_until_ms(activity, log, &subject).await {
+        // The permissions of release 0.1.0 do not let an executor read the history.
+        Err(Failure::Failed { class: Class::Refused, why }) => {
+            warn!(
+                subject,
+                error = why,
+                "cannot read the history, so a load counts as activity; load the current pipeline.conf"
+            );
+            0
+        }
+        explained => explained?,
+    };
     let subscriber = &mut log.subscribers[index];
     let note = note.filter(|(note, _)| note.chain.last() == subscriber.progress.present());
     if subscriber.alive_ms <= explained.max(note.map_or(0, |(note, _)| note.until_ms)) {

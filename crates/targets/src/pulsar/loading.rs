@@ -6,7 +6,7 @@ mod release;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{BoxStream, TryStreamExt};
@@ -42,8 +42,8 @@ pub(super) struct LoadCaches {
     topics: TtlCache<Arc<[Neighbour]>>,
     stored: TtlCache<(Contents, Arc<StoredPolicies>)>,
     broker: TtlCache<Option<Arc<BrokerSettings>>>,
-    /// The topics from which a scan has left out a deduplication cursor, with the version that it read.
-    dropped_dedup: Mutex<HashMap<String, Seen>>,
+    /// The topics from which a scan has left out a deduplication cursor, with the version that it read, and when.
+    dropped_dedup: Mutex<HashMap<String, (Seen, Instant)>>,
     /// See [`Loading::set_woken`] and [`LoadCaches::idle_zxid`].
     woken: Mutex<HashMap<String, Option<i64>>>,
     /// The system topics whose bundles were checked for neighbours.
@@ -66,7 +66,12 @@ impl LoadCaches {
     /// Removes the cursor that a broker deletes on loading, and remembers that for the plan.
     pub(super) async fn drop_dedup_cursor(&self, topic: &mut LedgerCandidate) {
         super::assemble::remove_dedup_cursor(topic);
-        self.dropped_dedup.lock().await.insert(topic.subject.clone(), topic.seen);
+        let mut dropped = self.dropped_dedup.lock().await;
+        // Every read of a topic renews its entry before it is used, so old entries are those of deleted topics.
+        if dropped.len() == dropped.capacity() {
+            dropped.retain(|_, (_, read)| read.elapsed() < Duration::from_secs(86_400));
+        }
+        dropped.insert(topic.subject.clone(), (topic.seen, Instant::now()));
     }
 }
 
@@ -295,7 +300,8 @@ impl<'a> Reader<'a> {
     }
 
     async fn own_policies(self, topic: &LedgerCandidate) -> Result<Option<OwnPolicies>> {
-        let drops_dedup_cursor = self.caches.dropped_dedup.lock().await.get(&topic.subject) == Some(&topic.seen);
+        let drops_dedup_cursor =
+            self.caches.dropped_dedup.lock().await.get(&topic.subject).is_some_and(|(seen, _)| *seen == topic.seen);
         Ok(self.own_levels(topic).await?.map(|own| OwnPolicies { drops_dedup_cursor, ..own }))
     }
 

@@ -8,6 +8,8 @@ mod history;
 mod jetstream;
 mod jetstream_responses;
 mod loads;
+mod overlaps;
 mod reports;
 mod retention;
+mod sweep;
 mod unplanned;

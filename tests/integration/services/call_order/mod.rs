@@ -15,6 +15,7 @@ mod recorder;
 mod scanner;
 mod scans;
 mod stop;
+mod sweep;
 mod systems;
 mod zookeeper;
 

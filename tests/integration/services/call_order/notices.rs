@@ -4,6 +4,7 @@ use trimtab_bus::Role;
 use trimtab_events::{Body, Candidate, CursorKind, Evidence, Log, Partition, Status, SubscriberCandidate, Verdict};
 use trimtab_policy::{PolicyConfig, Trust};
 use trimtab_state::activity::Activity;
+use trimtab_state::internal::InFlight;
 
 use super::candidates::{self, DAY, NOW, subscriber};
 use super::fixture::{Fixture, decide, subscriber_policy};
@@ -104,4 +105,43 @@ async fn partition_without_backlog_does_not_clear_the_mark() {
     assert_eq!(scan(&activity, &[partition(0, true), partition(1, false)]).await, 0);
     assert_eq!(activity.marks().await.unwrap().len(), 1);
     assert_eq!(scan(&activity, &[partition(0, true), partition(1, true)]).await, 1);
+}
+
+#[tokio::test]
+async fn change_during_an_action_is_judged_by_the_next_scan() {
+    for log in [pulsar, hedwig] {
+        let ((_f, activity), mut marked) = (fixture(log), log(false));
+        mark(&activity, &mut marked, NOW - DAY).await;
+        let (seen, changed) = (candidate(marked), [with_progress(log(false), 77)]);
+        let decision = decide(&seen, policy(), NOW);
+        let action = InFlight::begin(&activity, &decision, &seen, None, NOW).await;
+        let mut observed = changed[0].clone();
+        activity.begin().await.unwrap().shard("shard", false).await.unwrap().observe(&mut observed, NOW).await.unwrap();
+        assert_eq!(decide(&candidate(observed), policy(), NOW).verdict, Verdict::Keep);
+        assert_eq!((scan(&activity, &changed).await, activity.marks().await.unwrap().len()), (0, 1));
+        action.end().await;
+        assert_eq!(scan(&activity, &changed).await, 1, "no note explains the change");
+
+        mark(&activity, &mut log(false), NOW - DAY).await;
+        let _crashed = InFlight::begin(&activity, &decision, &seen, None, NOW - DAY).await;
+        assert_eq!(scan(&activity, &changed).await, 1);
+    }
+}
+
+#[tokio::test]
+async fn scan_between_a_call_and_its_note_keeps_the_mark() {
+    for log in [pulsar, hedwig] {
+        let ((f, activity), mut marked) = (fixture(log), log(false));
+        mark(&activity, &mut marked, NOW - DAY).await;
+        let (executor, decision) = (f.executor(), decide(&candidate(marked), policy(), NOW));
+        let attached = [with_progress(log(false), 77)];
+        f.calls.take();
+        f.calls
+            .interleave(executor.execute(&decision, &f.out), "put mock", scan(&activity, &attached))
+            .await
+            .0
+            .unwrap();
+        assert_eq!(activity.marks().await.unwrap().len(), 1);
+        assert!(f.calls.take().contains(&"delete acting".to_owned()));
+    }
 }

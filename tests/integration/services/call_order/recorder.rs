@@ -38,8 +38,15 @@ impl Recorder {
     }
 
     /// Returns and clears the log. Store reads are omitted: tests check the guards that depend on them instead.
+    /// So is the daily sweep, on which no step depends.
     pub(super) fn take(&self) -> Vec<String> {
-        self.0.lock().unwrap().calls.drain(..).filter(|call| !call.starts_with("read ")).collect()
+        self.0
+            .lock()
+            .unwrap()
+            .calls
+            .drain(..)
+            .filter(|call| !call.starts_with("read ") && call != "put swept")
+            .collect()
     }
 
     /// Runs `first` until the call `label` is about to take effect, then all of `second`, then the rest of `first`.

@@ -13,6 +13,9 @@ use tokio::time::Instant;
 /// The additional time that the server gets to expire a lease itself.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// Far above any lease's duration. This process may never ask for the lease of a deleted shard again.
+const FORGET_AFTER: Duration = Duration::from_secs(3600);
+
 /// For each lease that another process holds: its revision, and when this process first read that revision.
 #[derive(Default)]
 pub(super) struct ObservedLeases(Mutex<HashMap<String, (u64, Instant)>>);
@@ -24,6 +27,7 @@ impl ObservedLeases {
         match leases.get(name) {
             Some((known, since)) if *known == revision => since.elapsed() > ttl.saturating_add(GRACE),
             _ => {
+                leases.retain(|_, (_, since)| since.elapsed() < FORGET_AFTER);
                 leases.insert(name.to_owned(), (revision, Instant::now()));
                 false
             }
@@ -47,5 +51,8 @@ mod tests {
             assert_eq!(leases.observe_expired("abandoned", 7, ttl), revision == 3);
             tokio::time::advance(ttl).await;
         }
+        tokio::time::advance(FORGET_AFTER).await;
+        leases.observe_expired("new", 1, ttl);
+        assert_eq!(leases.0.lock().len(), 1);
     }
 }

@@ -10,10 +10,7 @@ use trimtab_runtime::worker::Failure;
 use trimtab_target_api::filter::NameFilter;
 
 use super::ShardHistory;
-use crate::activity::pages::Observation;
-
-/// Under a permanent filter, nothing else would remove the entries of deleted subscribers.
-const KEEP_UNOBSERVED_S: u32 = 90 * 86_400;
+use crate::activity::pages::{KEEP_UNOBSERVED_S, Observation};
 
 #[derive(Default)]
 pub(super) struct PartialScan {
