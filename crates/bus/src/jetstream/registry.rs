@@ -43,7 +43,7 @@ pub(super) async fn register(store: &KvStore, targets: &[String]) -> Result<Vec<
 
 async fn load(store: &KvStore) -> Result<(Vec<String>, Expect)> {
     let Some(document) = store.get(BUCKET, KEY).await? else { return Ok((Vec::new(), Expect::Absent)) };
-    let advice = "remove it with `nats kv del tt_own bus.targets`, and restart the scanners";
+    let advice = "remove it with `nats kv del tt_own bus.targets` as the NATS admin user, and restart the scanners";
     let damaged =
         |e| refused("read the targets of the bus", format!("document {BUCKET}/{KEY} is damaged: {e}; {advice}"));
     let targets = serde_json::from_slice(&document.value).map_err(damaged)?;

@@ -113,14 +113,16 @@ fn publishes() -> Vec<Operation> {
         ("scans.last.x", &["scanner"]),
         ("scans.due.x", &["scanner"]),
         ("scans.revisit.x", &["scanner", "executor"]),
-        ("scans.budget.x", &["executor"]),
-        ("scans.tally.x.0", &["audit"]),
+        ("scans.budget.x", &["executor", "scanner"]),
+        ("scans.tally.x.0", &["audit", "scanner"]),
         ("scans.other", &[]),
-        ("limits.t", &["scanner", "executor", "console", "approver"]),
+        ("limits.t", &["scanner", "executor", "operator", "console", "approver"]),
         ("history.t.x", &["scanner"]),
         ("sightings.t.x", &["scanner"]),
         ("marks.t.x", &["scanner", "executor"]),
         ("own.t.x", &["scanner", "executor"]),
+        ("own.bus.targets", &["scanner", "executor", "admin"]),
+        ("own.woken=t", &["scanner", "executor", "operator", "console", "approver"]),
         ("protected.t.x", &["executor", "operator", "approver"]),
         ("recoveries.x", &["recover"]),
         ("disks.report.files.x", &["disk"]),
@@ -162,19 +164,18 @@ fn publishes() -> Vec<Operation> {
         // A direct get sends the raw message to any reply subject, so only the administrator may use it.
         op(&mut all, format!("$JS.API.DIRECT.GET.{stream}"), &["admin"]);
         op(&mut all, format!("$JS.API.DIRECT.GET.{stream}.x"), &["admin"]);
-        let (mut readers, mut info_users) = (vec!["admin"], vec!["admin", "observer"]);
+        let (mut readers, mut info_users) = (vec!["admin"], vec!["admin", "observer", "operator"]);
         let also: (&[&str], &[&str]) = match stream {
-            "TT_DLQ" => (&["operator"], &["operator"]),
+            "TT_DLQ" => (&["operator"], &[]),
             "TT_REP" => (&[], &["recover"]),
             "TT_JOB" => (&[], &["recovery"]),
-            "KV_tt_scans" => (&["scanner", "executor", "audit", "operator"], &["scanner", "operator"]),
-            "KV_tt_marks" => (&["scanner", "executor", "operator"], &["scanner", "operator"]),
+            "KV_tt_scans" => (&["scanner", "executor", "audit", "operator"], &["scanner"]),
+            "KV_tt_marks" | "KV_tt_own" | "KV_tt_history" => (&["scanner", "executor", "operator"], &["scanner"]),
             "KV_tt_protected" => {
                 (&["scanner", "executor", "operator", "disk"], &["scanner", "executor", "operator", "disk"])
             }
-            "KV_tt_own" => (&["scanner", "executor"], &["scanner"]),
-            "KV_tt_history" | "KV_tt_sightings" => (&["scanner"], &["scanner"]),
-            "KV_tt_limits" => (&["scanner", "executor"], &[]),
+            "KV_tt_sightings" => (&["scanner"], &["scanner"]),
+            "KV_tt_limits" => (&["scanner", "executor", "operator"], &[]),
             "KV_tt_disks" => (&["disk", "executor"], &[]),
             "KV_tt_lease" => (&["scanner", "executor"], &[]),
             _ => (&[], &[]),
@@ -210,6 +211,7 @@ fn subscriptions() -> Vec<Operation> {
     for role in ROLES {
         op(&mut all, format!("_INBOX_{role}.x.*"), &[role]);
     }
+    op(&mut all, "_INBOX.>", &["admin"]);
     let workers = ["scanner", "decider", "executor", "audit", "recovery", "console", "approver"];
     op(&mut all, "$SRV.PING", &workers);
     op(&mut all, "$SRV.INFO.trimtab-decider.x", &workers);
@@ -223,7 +225,6 @@ fn subscriptions() -> Vec<Operation> {
     op(&mut all, "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>", &["observer"]);
     for subject in [
         ">",
-        "_INBOX.>",
         "*.>",
         "trimtab.>",
         "trimtab.req.*",
