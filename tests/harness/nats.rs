@@ -23,6 +23,7 @@ pub struct Builder {
     sync_interval: String,
     extra: String,
     shipped: Vec<(String, String)>,
+    deploy: PathBuf,
     disk_mib: Option<u64>,
 }
 
@@ -39,6 +40,12 @@ impl Builder {
             .iter()
             .map(|(role, key)| (format!("TRIMTAB_{}_NKEY", role.to_uppercase()), (*key).to_owned()))
             .collect();
+        self
+    }
+
+    /// Takes the shipped configuration from this directory instead of `deploy/nats`.
+    pub fn shipped_in(mut self, directory: &Path) -> Self {
+        self.deploy = directory.to_owned();
         self
     }
 
@@ -88,6 +95,7 @@ pub struct NatsRig {
     /// Holds the mount namespace with the first node's file system.
     disk: Option<Process>,
     server: PathBuf,
+    deploy: PathBuf,
     shipped: Vec<(String, String)>,
     folder: TempDir,
 }
@@ -95,7 +103,14 @@ pub struct NatsRig {
 impl NatsRig {
     /// Returns a builder for one node without authentication, whose file store syncs each write.
     pub fn builder() -> Builder {
-        Builder { nodes: 1, sync_interval: "always".into(), extra: String::new(), shipped: vec![], disk_mib: None }
+        Builder {
+            deploy: concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/nats").into(),
+            nodes: 1,
+            sync_interval: "always".into(),
+            extra: String::new(),
+            shipped: vec![],
+            disk_mib: None,
+        }
     }
 
     /// Starts one node with the defaults.
@@ -111,7 +126,14 @@ impl NatsRig {
         for _ in 0..builder.nodes {
             nodes.push(Node { process: None, client: Port::take()?, monitor: Port::take()?, route: Port::take()? });
         }
-        let mut rig = Self { nodes, disk: None, server, shipped: builder.shipped.clone(), folder };
+        let mut rig = Self {
+            nodes,
+            disk: None,
+            server,
+            shipped: builder.shipped.clone(),
+            deploy: builder.deploy.clone(),
+            folder,
+        };
         for index in 0..rig.nodes.len() {
             let text = rig.config(index, &builder);
             fs::create_dir_all(rig.node_dir(index))?;
@@ -187,7 +209,7 @@ impl NatsRig {
         if self.shipped.is_empty() {
             return ["-c", "nats.conf"].map(str::to_owned).to_vec();
         }
-        let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/nats/nats-server.conf");
+        let shipped = &self.deploy.join("nats-server.conf").display().to_string();
         let node = &self.nodes[index];
         let ports = [node.client.number(), node.monitor.number()].map(|port| port.to_string());
         ["-c", shipped, "-a", "127.0.0.1", "-p", &ports[0], "-m", &ports[1]].map(str::to_owned).to_vec()

@@ -202,11 +202,19 @@ impl Running {
 /// # Errors
 /// If it cannot be started.
 pub fn start(name: &str, state: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<Process> {
+    start_program(binary(), name, state, args, env)
+}
+
+/// [`start`] for another build of trimtab.
+///
+/// # Errors
+/// If it cannot be started.
+pub fn start_program(program: &Path, name: &str, state: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<Process> {
     let mut all: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     all.extend(["--state-dir".to_owned(), state.display().to_string()]);
     Process::start(&Spec {
         name: name.to_owned(),
-        program: binary().to_owned(),
+        program: program.to_owned(),
         args: all,
         env: [TIMEOUT_FACTOR].iter().chain(env).map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
         folder: state.to_owned(),

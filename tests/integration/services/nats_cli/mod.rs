@@ -1,7 +1,10 @@
 //! The `nats` and `dead` commands and the lifecycle of workers, with the real binary and a real server.
 
 mod doctor;
+mod documented;
+mod extended;
 mod forged;
+mod late_target;
 mod lifecycle;
 mod pages;
 mod rights;

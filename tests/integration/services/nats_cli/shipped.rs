@@ -2,26 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-use trimtab_tests::nats::{NatsRig, ROLES};
+use trimtab_tests::nats::{Builder, NatsRig, ROLES};
 use trimtab_tests::process::Process;
-use trimtab_tests::trimtab::{CommandOutput, run, spawn, start};
+use trimtab_tests::trimtab::{CommandOutput, binary, run, spawn_command, start_program};
 
 /// The server, and the seeds of its users.
 pub(crate) struct ShippedServer {
     pub(crate) rig: NatsRig,
     pub(crate) state: tempfile::TempDir,
+    /// The build of trimtab that commands and workers use.
+    pub(crate) program: PathBuf,
     keys: BTreeMap<&'static str, (String, String)>,
 }
 
 impl ShippedServer {
     pub(crate) fn new() -> ShippedServer {
+        ShippedServer::with(NatsRig::builder())
+    }
+
+    pub(crate) fn with(server: Builder) -> ShippedServer {
         let state = tempfile::tempdir().expect("directory created");
         let keys: BTreeMap<_, _> =
             ROLES.iter().map(|role| (*role, new_key(state.path(), &format!("{role}.nkey")))).collect();
         let public: Vec<(&str, &str)> = keys.iter().map(|(role, (_, public))| (*role, public.as_str())).collect();
-        let rig = NatsRig::builder().shipped(&public).start().expect("nats-server with the shipped configuration");
-        ShippedServer { rig, state, keys }
+        let rig = server.shipped(&public).start().expect("nats-server with the shipped configuration");
+        ShippedServer { rig, state, program: binary().to_owned(), keys }
     }
 
     /// Also creates the streams, consumers and buckets.
@@ -54,9 +61,9 @@ impl ShippedServer {
 
     /// Runs a command to completion as this role's user.
     pub(crate) fn run(&self, role: &str, args: &[&str]) -> CommandOutput {
-        let env = self.env(role);
-        let env: Vec<(&str, &str)> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        spawn(&self.state_dir(role), args, &env).wait()
+        let mut command = Command::new(&self.program);
+        command.args(args).arg("--state-dir").arg(self.state_dir(role)).envs(self.env(role)).stdin(Stdio::null());
+        spawn_command(command).wait()
     }
 
     /// Starts a process of this role as its user, and waits until it runs.
@@ -72,7 +79,7 @@ impl ShippedServer {
         // Successive processes append to the same log.
         let runs = || std::fs::read_to_string(&log).unwrap_or_default().matches("\"running\"").count();
         let before = runs();
-        let mut process = start(name, &self.state_dir(name), args, &env).expect("started");
+        let mut process = start_program(&self.program, name, &self.state_dir(name), args, &env).expect("started");
         process.wait_until(|| runs() > before).expect("process is running");
         process
     }
