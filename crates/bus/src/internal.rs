@@ -1,5 +1,8 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+#[cfg(feature = "nats")]
+pub use crate::jetstream::usage::{StreamUsage, Usage, read_usage};
+
 /// The bucket of the documents that describe the stored protections, and of the stopped targets.
 /// It cannot be listed.
 ///

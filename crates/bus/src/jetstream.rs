@@ -42,6 +42,7 @@ mod stored_message;
 mod streams;
 mod target_bus;
 mod target_queues;
+pub(crate) mod usage;
 
 pub use bus::JetStream;
 pub use capacity::Requirements;

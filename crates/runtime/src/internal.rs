@@ -7,6 +7,7 @@ pub mod audit {
     pub use crate::journal::views::*;
 }
 
+pub use crate::metrics::work::record_due_work;
 use crate::metrics::{Declaration, Kind};
 
 /// Whether an unplanned change has stopped the target.

@@ -7,6 +7,7 @@ use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::internal::InFlight;
 use trimtab_target_api::internal::last_check::{LastCheck, Withheld};
 use trimtab_target_api::{Class, Confirmation, Permit};
 
@@ -198,6 +199,8 @@ impl Executor {
             parts.activity.withdraw_action(records).await;
             return Err(e);
         }
+        let in_flight =
+            InFlight::begin(&parts.activity, &revalidated, &seen, subscriptions.as_deref(), self.now_ms()).await;
         let conclusion = self.call_target(&revalidated, &seen, before, &last_check, &permit).await?;
         if let Some((subject, before)) =
             disturbed.zip(subscriptions).filter(|_| conclusion.unloaded || conclusion.status == Status::Failed)
@@ -205,6 +208,7 @@ impl Executor {
         {
             self.save_visit(&revalidated, [&before, &after], None, last_check.had_clients()).await;
         }
+        in_flight.end().await;
         // A failed call may still take effect, so its records stay.
         if conclusion.status == Status::Skipped {
             parts.activity.withdraw_action(records).await;

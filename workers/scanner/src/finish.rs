@@ -62,6 +62,7 @@ impl Scanner {
         if trigger == Trigger::Cli {
             self.scans.set_summary(&report, accounting).await?;
         }
+        self.while_leading(lease, scan, self.sweep_resources(trigger, &report, &gate)).await?;
         // Publish the report before storing the gate: once the gate exists, a retry does not get this far.
         let event = self.new_event(event_id("report", &[&id.to_string()]), report.clone())?;
         let _ = self.while_leading(lease, scan, publisher.emit(&event)).await??;
@@ -78,6 +79,7 @@ impl Scanner {
         if report.scope.is_all() {
             self.parts.metrics.record_full_scan(&report);
         }
+        trimtab_runtime::internal::record_due_work(&self.parts.metrics, &report);
         self.parts.metrics.scans.add(1, &[result]);
         Ok(())
     }

@@ -35,6 +35,7 @@ pub mod plan;
 mod publish;
 mod scanner;
 mod shard;
+mod sweep;
 pub mod triggers;
 mod worker;
 

@@ -59,7 +59,7 @@ pub(crate) struct Process {
     /// The bus of each target, to be closed at shutdown.
     target_buses: Arc<Mutex<Vec<Arc<dyn Bus>>>>,
     /// What the scans and actions of each target wake, to be released at shutdown.
-    namespaces: Arc<Mutex<Vec<Arc<Namespaces>>>>,
+    namespaces: Arc<Mutex<Vec<shutdown::Woken>>>,
     quotas: Vec<Arc<Quota>>,
     /// Tells this holder of quotas from all others.
     member: String,

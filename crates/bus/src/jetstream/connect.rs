@@ -48,6 +48,9 @@ impl ConnectionHealth {
                 // An action listens for a consumer's clients where it may, and works without that permission.
                 if error.to_string().contains("for Subscription to \"$JS.") {
                     tracing::debug!(%error, "NATS denied an optional subscription");
+                } else if error.to_string().contains("for Publish to \"$JS.API.STREAM.INFO.") {
+                    // The caller reports it, and `status` works without it.
+                    tracing::debug!(%error, "NATS denied a request for a stream's state");
                 } else {
                     tracing::error!(%error, "NATS reported an error");
                 }

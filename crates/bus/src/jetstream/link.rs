@@ -119,17 +119,22 @@ impl Link {
         }
     }
 
-    fn request_error(&self, what: &str, subject: &str, started: Instant, error: &RequestError) -> Result<String> {
+    /// The permission error for an API call, if the server has sent one.
+    pub(super) fn denial(&self, subject: &str, since: Instant) -> Option<String> {
         // A server of the domain removes the domain from the subject before it checks permissions.
         let subjects = [self.api_subject(subject), format!("$JS.API.{subject}")];
+        subjects.iter().find_map(|sent| self.health.refusal(sent, since))
+    }
+
+    fn request_error(&self, what: &str, subject: &str, started: Instant, error: &RequestError) -> Result<String> {
         match error.kind() {
-            RequestErrorKind::TimedOut => match subjects.iter().find_map(|sent| self.health.refusal(sent, started)) {
+            RequestErrorKind::TimedOut => match self.denial(subject, started) {
                 Some(why) => Err(refused(what, why)),
                 None => Ok(format!("no answer within {REQUEST_TIMEOUT:?}")),
             },
             RequestErrorKind::NoResponders => Ok(format!(
                 "no server answers {}; check that JetStream is enabled for this account, and check nats.domain",
-                subjects[0]
+                self.api_subject(subject)
             )),
             _ => Ok(format_error_chain(error)),
         }
