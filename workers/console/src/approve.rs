@@ -27,7 +27,7 @@ use trimtab_runtime::worker::source;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_state::caps::Caps;
-use trimtab_state::internal::scans::ScanRecord;
+use trimtab_state::internal::scans::{ScanRecord, TargetScans};
 use trimtab_state::scans::Gate;
 
 /// The number of decisions that are signed and published together.
@@ -85,6 +85,10 @@ impl Console {
                         .to_owned(),
                 );
             };
+            let of_target = TargetScans { scans: &self.parts.scans, target: &self.parts.target };
+            if let Some((scan, why)) = of_target.doubtful_scan().await? {
+                return blocker(format!("executors accept no plan while scan {} is stopped: {why}", scan.id));
+            }
             // Executors discard the decisions of a scan that a confirmation would repeat.
             let review = ScanRecord::read(&self.parts.scans, leader.scan.id).await?.and_then(|record| record.review);
             if let Some(why) = self.parts.scans.gate(leader.scan.id).await?.as_ref().and_then(Gate::closed)

@@ -20,6 +20,10 @@ pub(crate) struct Intake {
     finished: Option<ScanRef>,
     /// The fencing tokens of the last recorded overlap, and when it was recorded.
     overlap: Option<([u64; 2], i64)>,
+    /// The leader when `doubt` was read, and whether it had ended.
+    checked: Option<(Uuid, bool)>,
+    /// The stopped scan that has found the target's metadata doubtful, and why.
+    doubt: Option<(ScanRef, String)>,
 }
 
 /// An overlap that continues is recorded again after this time, which is shorter than a scanner takes to resolve it.
@@ -28,6 +32,12 @@ const OVERLAP_REFRESH_MS: u64 = 1000;
 impl Intake {
     pub(crate) fn wait_for(&mut self, scan: Uuid, gate: Option<Gate>) {
         self.waits_for = Some((scan, gate));
+    }
+
+    /// Why a later scan rules out the decisions of `scan`, which may rest on the same wrong metadata.
+    pub(crate) fn doubt_about(&self, scan: ScanRef) -> Option<String> {
+        let (later, why) = self.doubt.as_ref().filter(|(later, _)| later.id != scan.id && later.fence > scan.fence)?;
+        Some(format!("the later scan {} is stopped: {why}", later.id))
     }
 
     pub(crate) fn note_finished(&mut self, scan: ScanRef) {
@@ -44,6 +54,7 @@ impl Executor {
         if let Some(older) = finished.filter(|scan| scan.id != leader.scan.id && scan.fence > 0) {
             self.record_overlap([older.fence, leader.scan.fence]).await;
         }
+        self.update_doubt(&leader).await?;
         let waits_for = self.intake.lock().waits_for.clone();
         let Some((scan, gate)) = waits_for.filter(|(scan, _)| *scan == leader.scan.id) else { return Ok(true) };
         let has_changed = self.parts.scans.gate(scan).await? != gate;
@@ -51,6 +62,21 @@ impl Executor {
             self.intake.lock().waits_for = None;
         }
         Ok(has_changed || (gate.is_none() && !self.is_running(&leader)))
+    }
+
+    async fn update_doubt(&self, leader: &Leader) -> Result<(), Failure> {
+        let (checked, has_doubt) = {
+            let intake = self.intake.lock();
+            (intake.checked, intake.doubt.is_some())
+        };
+        let current = Some((leader.scan.id, leader.ended));
+        if checked == current && !has_doubt {
+            return Ok(());
+        }
+        let doubt = TargetScans { scans: &self.parts.scans, target: &self.parts.target }.doubtful_scan().await?;
+        let mut intake = self.intake.lock();
+        (intake.checked, intake.doubt) = (current, doubt);
+        Ok(())
     }
 
     pub(crate) fn is_running(&self, leader: &Leader) -> bool {

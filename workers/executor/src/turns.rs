@@ -21,22 +21,25 @@ pub(crate) struct Turns {
     closed: ByTopic<(i64, i64)>,
 }
 
-/// One value for each topic, kept for the latest scan.
+/// The actions of several scans can be in flight together.
+const KEPT_SCANS: usize = 8;
+
+/// One value for each topic and scan. The scan that was used last is first.
 #[derive(Default)]
-struct ByTopic<T>(Mutex<(Uuid, HashMap<String, T>)>);
+struct ByTopic<T>(Mutex<Vec<(Uuid, HashMap<String, T>)>>);
 
 impl<T: Copy> ByTopic<T> {
     fn set(&self, decision: &Decision, value: T) {
-        let mut latest = self.0.lock();
-        if latest.0 != decision.scan.id {
-            *latest = (decision.scan.id, HashMap::new());
-        }
-        latest.1.insert(topic_of(decision).to_owned(), value);
+        let mut scans = self.0.lock();
+        let known = scans.iter().position(|(scan, _)| *scan == decision.scan.id);
+        let mut values = known.map(|index| scans.remove(index).1).unwrap_or_default();
+        values.insert(topic_of(decision).to_owned(), value);
+        scans.insert(0, (decision.scan.id, values));
+        scans.truncate(KEPT_SCANS);
     }
 
     fn get(&self, decision: &Decision) -> Option<T> {
-        let latest = self.0.lock();
-        latest.1.get(topic_of(decision)).copied().filter(|_| latest.0 == decision.scan.id)
+        self.0.lock().iter().find(|(scan, _)| *scan == decision.scan.id)?.1.get(topic_of(decision)).copied()
     }
 }
 

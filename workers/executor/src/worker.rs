@@ -73,8 +73,12 @@ impl Executor {
         mut decision: Decision,
         publisher: &Publisher,
     ) -> Result<(), Failure> {
+        let doubt = self.intake.lock().doubt_about(decision.scan);
         let conclusion = match self.admit(origin, &mut decision).await? {
-            Admission::Execute(origin) => return self.execute_from(origin, &decision, publisher).await.map(drop),
+            Admission::Execute(origin) if doubt.is_none() => {
+                return self.execute_from(origin, &decision, publisher).await.map(drop);
+            }
+            Admission::Execute(_) => doubt.map(|why| Conclusion::skipped("caps", why)),
             Admission::Skip(rule, message) => Some(Conclusion::skipped(rule, message)),
             Admission::Discard => None,
         };

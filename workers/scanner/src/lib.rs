@@ -41,6 +41,7 @@ mod review;
 mod scanner;
 mod shard;
 mod shard_actions;
+mod sweep;
 pub mod triggers;
 mod waiting;
 mod worker;

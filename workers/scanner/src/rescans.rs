@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use trimtab_events::Trigger;
+use trimtab_events::Trace;
+use trimtab_events::internal::cause::Cause;
 use trimtab_policy::mutant;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::timers;
@@ -78,8 +79,11 @@ impl Rescans {
                 }
                 _ => false,
             };
-            if is_due && self.of_target().claim_rescan(&scan, now_ms).await? {
-                self.scan_again(scan.id).await?;
+            if is_due
+                && let Some(by) = self.scans.gate(scan.id).await?.and_then(|gate| gate.confirmed_by)
+                && self.of_target().claim_rescan(&scan, now_ms).await?
+            {
+                self.scan_again(scan.id, Cause::Approval { scan: scan.id, by }).await?;
             }
         }
         *checked = Some((revision, Instant::now()));
@@ -90,15 +94,16 @@ impl Rescans {
         let current = self.of_target().open_overlap().await?;
         if let Some(idle) = current.as_ref().filter(|_| current == *previous) {
             for scan in self.of_target().resolve_overlap(idle).await? {
-                self.scan_again(scan).await?;
+                self.scan_again(scan, Cause::Repeat { scan }).await?;
             }
         }
         *previous = current;
         Ok(())
     }
 
-    async fn scan_again(&self, scan: Uuid) -> Result<(), Failure> {
+    /// Continues the scan's trace, so that it leads from the first trigger to the calls.
+    async fn scan_again(&self, scan: Uuid, cause: Cause) -> Result<(), Failure> {
         let Some(record) = ScanRecord::read(&self.scans, scan).await? else { return Ok(()) };
-        self.triggers.scan(record.scope, Trigger::Revisit).await.map(drop)
+        self.triggers.scan_for(record.scope, cause, &Trace { parent: record.traceparent, state: None }).await.map(drop)
     }
 }

@@ -12,6 +12,7 @@ use trimtab_state::scans::LEADER_SILENCE_MS;
 use uuid::Uuid;
 
 use crate::scanner::Scanner;
+use crate::triggers::trail::record_merge;
 
 /// The delay before a waiting request is retried. It is short, because many short scans may be waiting.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -42,6 +43,7 @@ impl Scanner {
         if !is_registered {
             if let Some(scan) = self.of_target().wait_or_merge(request, self.now_ms()).await? {
                 info!(request = %request.id, %scan, "merged a request into the scan that waits for the same scope");
+                record_merge(event, publisher, scan).await;
                 return Ok(());
             }
             self.waiting.lock().heartbeats.insert(request.id, Instant::now());

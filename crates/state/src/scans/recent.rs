@@ -2,7 +2,7 @@
 //! scan has replaced.
 
 use serde::{Deserialize, Serialize};
-use trimtab_events::ScanReport;
+use trimtab_events::{ScanRef, ScanReport};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
@@ -53,6 +53,8 @@ pub struct RecentScan {
     /// A hash.
     pub(crate) scope: String,
     pub(crate) is_incomplete: bool,
+    /// It was stopped for signs of wrong metadata.
+    is_doubtful: bool,
     /// A later scan has read its resources.
     pub(crate) is_outdated: bool,
     /// An estimate for all its documents.
@@ -76,6 +78,7 @@ impl RecentScan {
             ended_ms: report.ended_ms,
             scope: scope_key(&record.target, &record.scope),
             is_incomplete: !report.complete,
+            is_doubtful: record.review.iter().any(|review| review.cause != StopCause::Volume),
             is_outdated: false,
             stored_bytes: 1200 + 700 * runnable.min(trimtab_events::SHARDS.into()) + 20 * runnable + 40 * names,
             is_unfinished: false,
@@ -90,7 +93,7 @@ impl RecentScan {
 
     /// Applies what a later scan of the same resources has found.
     fn supersede(&mut self, later: &RecentScan, record: &ScanRecord) {
-        let is_trusted = !later.is_incomplete && record.review.iter().all(|review| review.cause == StopCause::Volume);
+        let is_trusted = !later.is_incomplete && !later.is_doubtful;
         self.is_outdated = true;
         self.state = match (self.state, record.approvals.get(&self.id)) {
             (ScanState::Waiting | ScanState::Replaced, _) if later.state == ScanState::Waiting => ScanState::Replaced,
@@ -177,6 +180,14 @@ impl TargetScans<'_> {
 
     pub(super) async fn update_recent<R>(&self, update: impl FnMut(&mut RecentScans) -> R) -> Result<R, Failure> {
         self.scans.update_if_changed(&self.recent_key(), update).await
+    }
+
+    /// The latest scan that waits because of a wrong clock, missing topics or ledger ids, and why.
+    pub async fn doubtful_scan(&self) -> Result<Option<(ScanRef, String)>, Failure> {
+        let Some(scan) = self.recent().await?.waiting().rfind(|scan| scan.is_doubtful).map(|scan| scan.id) else {
+            return Ok(None);
+        };
+        Ok(self.scans.gate(scan).await?.and_then(|gate| Some((gate.scan, gate.closed()?.to_owned()))))
     }
 
     /// Keeps the reason why a scan could not start, until a scan finishes.

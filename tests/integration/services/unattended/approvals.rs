@@ -43,10 +43,25 @@ fn approval_outlasts_later_scans_and_covers_only_its_list() {
     eventually!("all purges", fleet.target.held(0..5), |held| *held == [0; 5]);
     assert_eq!(fleet.settle(), [""; 0]);
 
+    let log = |args: &[&str]| fleet.bus.run("audit", &[&["audit"], args].concat()).exits(0).out;
+    let story = log(&["show", "jetstream://$G/S4"]);
+    assert!(story.contains(&format!("anna approved the action by confirming scan {third}")), "{story}");
+
+    // Missing streams also stop the queued action of an earlier scan, until their new count is accepted.
+    fleet.target.add_ballast();
+    fleet.target.fill(0..1);
+    fleet.pause("TT_DEC.executor", true);
+    fleet.scan(0);
     for stream in ["S4", "S5"] {
         call(&fleet.target.client, &format!("$JS.API.STREAM.DELETE.{stream}"), &Value::Null);
     }
-    let _ = fleet.confirm(&fleet.scan(3)).exits(0);
+    let shrunk = fleet.scan(3);
+    fleet.drain(&["TT_REQ", "TT_CAND"]);
+    fleet.pause("TT_DEC.executor", false);
+    fleet.drain(&["TT_DEC"]);
+    assert_eq!(fleet.target.held(0..1), [1]);
+    let _ = fleet.confirm(&shrunk).exits(0);
+    eventually!("the last purge", fleet.target.held(0..1), |held| *held == [0]);
     fleet.scan(0);
 }
 

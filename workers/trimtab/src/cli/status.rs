@@ -2,6 +2,8 @@
 
 mod bus;
 #[cfg(feature = "nats")]
+mod capacity;
+#[cfg(feature = "nats")]
 mod discovery;
 mod print;
 
@@ -61,13 +63,14 @@ async fn read_report(
     let backends = wiring::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
     let guard = open_guard(config, backends.store.clone(), wiring::StoreAccess::ReadOnly);
-    let (mut pipeline, scanned, stopped, mut found) = tokio::join!(
+    let (mut pipeline, scanned, stopped, full, mut found) = tokio::join!(
         read_pipeline(&backends, Patience::Thorough),
         scans.scanned_targets(),
         stopped_targets(&scans, selected),
+        bus::check_capacity(&backends),
         protection_problems(&guard, sections)
     );
-    found.extend(stopped);
+    found.extend(stopped.into_iter().chain(full));
     let mut active: BTreeSet<String> = selected.iter().cloned().collect();
     let mut shown = active.clone();
     if selected.is_empty() {
@@ -83,12 +86,15 @@ async fn read_report(
     found.extend(diagnose(&pipeline, &active));
     let mut targets = Vec::new();
     for name in shown {
-        targets.push(read_target(&scans, name, config.nats.url.is_some(), &mut found).await);
+        let (is_former, mut own) = (!active.is_empty() && !active.contains(&name), Vec::new());
+        targets.push(read_target(&scans, name, config.nats.url.is_some(), &mut own).await);
+        // No worker will do the work of a former target.
+        own.retain(|one| !is_former || matches!(one.kind, Kind::ScanStopped | Kind::ScanStalled | Kind::Unknown));
+        found.extend(own);
     }
     let dead_letters = bus::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
-    let (notes, problems) =
-        found.into_iter().partition(|problem| matches!(problem.kind, Kind::IdleRole | Kind::WorkPending));
+    let (notes, problems) = found.into_iter().partition(|problem| problem.kind.is_note());
     Ok(Report { store: wiring::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
 }
 

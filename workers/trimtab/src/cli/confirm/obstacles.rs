@@ -25,7 +25,7 @@ pub(super) async fn find_obstacles(process: &Process, target: &str) -> Vec<Strin
     // Actions run without an audit worker.
     problems.retain(|problem| problem.role != Some("audit"));
     let (uncertain, certain): (Vec<_>, _) =
-        problems.into_iter().partition(|problem| matches!(problem.kind, Kind::IdleRole | Kind::Unknown));
+        problems.into_iter().partition(|problem| problem.kind.is_note() || problem.kind == Kind::Unknown);
     uncertain.into_iter().for_each(|problem| crate::terminal::warn(problem.message));
     certain.into_iter().map(|problem| problem.message).chain(others).collect()
 }
