@@ -158,9 +158,9 @@ impl WorkerSet {
 async fn record_events(bus: Arc<dyn Bus>, role: Role, seen: Arc<Mutex<Seen>>, clock: Clock) {
     while let Ok(delivery) = bus.take(role).await {
         let event = delivery.event.unwrap();
-        {
+        if let trimtab_events::internal::Message::V1(body) = event.message().unwrap() {
             let mut seen = seen.lock().unwrap();
-            match event.body().unwrap() {
+            match body {
                 Body::LedgerPage(page) => {
                     for topic in page.candidates {
                         let context = Context { scan: page.scan, target: TARGET, now_ms: clock.now_ms() };

@@ -44,7 +44,12 @@ pub(super) fn single_process_frees_exactly_the_due_ledgers(fixture: &Fixture, re
         || fixture.client().listed(&SeededCluster::managed_ledger(UNCLOSED)).unwrap()[0].closed_ms;
     assert_eq!(first_ledger_closed_ms(), 0);
 
-    let ran = trimtab(&["run", "--apply", "--max-share", "1"]);
+    // Every action runs on its approval.
+    let limited = ["run", "--apply", "--max-acts", "1"];
+    let stopped = run(state, &[&limited[..], &fixture.source()].concat()).exits(3).err;
+    let scan = &stopped.rsplit_once("trimtab confirm ").unwrap().1[..36];
+    let _ = run(state, &["confirm", scan, "--by", "anna"]).exits(4);
+    let ran = trimtab(&limited);
     assert!(ran.out.contains("; deleted ") && ran.out.contains("Storage freed: logical"), "{ran:?}");
     assert!(!ran.out.contains("tiered storage none"), "{ran:?}");
     let after = fixture.lists();
