@@ -16,7 +16,7 @@ const FAILURE_INTERVAL: Duration = Duration::from_secs(60);
 /// Lets one pass handle many short scans.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
-fn warn_on_error(result: Result<(), Failure>) {
+pub(crate) fn warn_on_error(result: Result<(), Failure>) {
     if let Err(e) = result {
         warn!(error = %e, "cannot delete the documents of old scans; if NATS denies it, load the current pipeline.conf");
     }

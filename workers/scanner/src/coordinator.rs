@@ -6,6 +6,7 @@ use trimtab_events::{Body, Event, ScanRef, ScanReport, ScanRequest, ScanShard, T
 use trimtab_policy::Coverage;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::internal::scans::ScanRecord;
 use trimtab_state::scans::{LEADER_SILENCE_MS, Leader, Progress, SHARDS_PAGE};
 use trimtab_target_api::{Class, TargetError};
 use uuid::Uuid;
@@ -30,6 +31,12 @@ impl Scanner {
             return self.wait_for_turn(event, request, publisher).await;
         }
         let progress = self.scans.progress(request.id).await?;
+        // The gate of an old scan is deleted first. A second scan with its id would inherit its record.
+        if progress.is_none() && ScanRecord::read(&self.scans, request.id).await?.is_some() {
+            return Ok(());
+        }
+        // By the age of the scan and not of the request, so that the request ends soon after its scan.
+        let delay = self.redelivery_delay(progress.as_ref().map_or(self.now_ms(), |known| known.report.started_ms));
         let checked = match progress.filter(|_| leads) {
             None => self.lead_scan(request, publisher).await,
             Some(progress) if progress.finished() => self.end_scan(request.id, publisher).await,
@@ -43,8 +50,7 @@ impl Scanner {
         if let Some(gate) = self.scans.gate(request.id).await? {
             return self.close_scan(gate.scan).await;
         }
-        self.defer_event(event, self.redelivery_delay(event), format!("scan {} is running", request.id), publisher)
-            .await
+        self.defer_event(event, delay, format!("scan {} is running", request.id), publisher).await
     }
 
     /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones.

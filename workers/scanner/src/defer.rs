@@ -17,9 +17,9 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 const REPUBLISH_AGE_MS: i64 = 20 * 60 * 1000;
 
 impl Scanner {
-    /// The delay before an event is redelivered. It grows with the event's age.
-    pub(crate) fn redelivery_delay(&self, event: &Event) -> Duration {
-        let age_ms = self.now_ms().saturating_sub(event.time.as_millisecond());
+    /// The delay before an event is redelivered. It grows with the time since `since_ms`.
+    pub(crate) fn redelivery_delay(&self, since_ms: i64) -> Duration {
+        let age_ms = self.now_ms().saturating_sub(since_ms);
         Duration::from_millis(u64::try_from(age_ms / 8).unwrap_or(0)).clamp(MIN_DELAY, MAX_DELAY)
     }
 

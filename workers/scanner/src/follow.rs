@@ -15,17 +15,19 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 use trimtab_bus::internal::signed;
 use trimtab_bus::{BusError, Lease, Store};
-use trimtab_events::{Proposed, Scope, Trigger};
+use trimtab_events::{Scope, Trigger};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::FollowMetrics;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::scans::{Retention, TargetScans};
 use trimtab_state::scans::Scans;
 use trimtab_target_api::{Class, Inventory, TargetError};
 use uuid::Uuid;
 
 use self::pending::PendingScans;
 use self::watcher::{ReceivedChanges, collect_changes};
+use crate::clean_up::warn_on_error;
 use crate::due::DueIndex;
 use crate::triggers::Triggers;
 
@@ -252,14 +254,14 @@ impl Follower {
 
     /// Removes the scans that have ended or timed out, and reloads the due times of their shards.
     async fn reap_finished_scans(&self, leader: &mut LeaderState) -> Result<(), Failure> {
-        let mut at = 0;
+        let (mut at, before) = (0, leader.requested.len());
         while let Some(requested) = leader.requested.get(at) {
             let gate = self.scans.gate(requested.scan).await?;
             if gate.is_none() && requested.at.elapsed() < self.parts.every.max(timers::lease() * 2) {
                 at += 1;
                 continue;
             }
-            let Some(gate) = gate else {
+            if gate.is_none() {
                 let scan = requested.scan;
                 warn!(%scan, "a requested scan did not end in time; requesting a full scan");
                 leader.needs_full_scan = true;
@@ -267,7 +269,7 @@ impl Follower {
                 leader.queued_due_ms.clear();
                 leader.reloaded = None;
                 continue;
-            };
+            }
             match requested.shards.clone() {
                 None => {
                     leader.earliest = self.due.earliest().await?;
@@ -282,13 +284,14 @@ impl Follower {
                     for shard in &shards {
                         leader.queued_due_ms.remove(shard);
                     }
-                    if gate.proposed == Proposed::default() && gate.closed().is_none() {
-                        // Empty scans are frequent, and nothing reads their gates again.
-                        self.scans.forget_gate(gate.scan.id).await?;
-                    }
                 }
             }
             leader.requested.remove(at);
+        }
+        // These scans are frequent, and a program that embeds the follower has no other clean-up.
+        let of = TargetScans { scans: &self.scans, target: &self.parts.target };
+        if leader.requested.len() < before {
+            warn_on_error(Retention { of, now_ms: self.parts.clock.now_ms(), valid_ms: i64::MAX }.prune(false).await);
         }
         Ok(())
     }

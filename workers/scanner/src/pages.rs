@@ -1,7 +1,9 @@
 //! Collects candidates into pages that fit into an event.
 
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{
-    Candidate, Decision, LedgerCandidate, MAX_EVENT_BYTES, OrphanCandidate, Seen, SubscriberCandidate, Trace, Verdict,
+    Candidate, Decision, LedgerCandidate, MAX_EVENT_BYTES, OrphanCandidate, Proposed, Seen, SubscriberCandidate, Trace,
+    Verdict,
 };
 use trimtab_policy::{Context, Policy, abridge, annotate, condense};
 
@@ -49,10 +51,14 @@ pub(crate) struct Pages {
 
 impl Pages {
     pub(crate) fn push(&mut self, candidate: Candidate, decisions: &[Decision], trace: Trace, is_approved: bool) {
-        let acts =
-            decisions.iter().filter(|decision| decision.verdict.acts() && decision.verdict != Verdict::Mark).count()
-                as u64;
-        let entry = Entry { version: version_of(&candidate), bytes: candidate.about_bytes(), acts, trace, is_approved };
+        let actions = decisions.iter().filter(|decision| decision.verdict.acts() && decision.verdict != Verdict::Mark);
+        let totals = |action: &Decision| {
+            let bytes = action.bytes.max(0).unsigned_abs().saturating_add(LoadEffects::of(&action.reasons).bytes);
+            Proposed { acts: 1, ledgers: action.ledgers.len() as u64, bytes }
+        };
+        let proposed = actions.map(totals).fold(Proposed::default(), Proposed::and);
+        let entry =
+            Entry { version: version_of(&candidate), bytes: candidate.about_bytes(), proposed, trace, is_approved };
         match candidate {
             Candidate::Ledger(topic) => self.ledgers.push((*topic, entry)),
             Candidate::Orphan(ledger) => self.orphans.push((*ledger, entry)),
@@ -68,8 +74,8 @@ pub(crate) type PendingPage<C> = Vec<(C, Entry)>;
 pub(crate) struct Entry {
     pub(crate) version: String,
     bytes: usize,
-    /// The number of proposed actions, without marks.
-    pub(crate) acts: u64,
+    /// With side effects, and without marks.
+    pub(crate) proposed: Proposed,
     pub(crate) trace: Trace,
     /// It has an approved action, and is published even beyond `max_acts`.
     pub(crate) is_approved: bool,

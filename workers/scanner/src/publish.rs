@@ -27,7 +27,7 @@ impl Scanner {
     where
         Body: From<Page<C>>,
     {
-        if !self.reserve_actions(page.iter().map(|(_, entry)| entry.acts).sum(), scan).await? {
+        if !self.reserve_actions(page.iter().map(|(_, entry)| entry.proposed.acts).sum(), scan).await? {
             page.retain(|(_, entry)| entry.is_approved);
         }
         if page.is_empty() {
@@ -40,6 +40,8 @@ impl Scanner {
         // contents, because a second pass over a shard may put its topics on other pages.
         let contents: Vec<&str> = entries.iter().map(|entry| entry.version.as_str()).collect();
         let id = event_id("page", &[&self.parts.target, &scan_ref.id.to_string(), kind, &contents.join("\n")]);
+        let with_actions = entries.iter().filter(|entry| entry.proposed.acts > 0);
+        scan.published.extend(with_actions.map(|entry| (format!("{kind} {}", entry.version), entry.proposed)));
         let traces = entries.into_iter().map(|entry| entry.trace.parent.unwrap_or_default()).collect();
         let body = Page { scan: scan_ref, shard: scan.shard.clone(), page: scan.page, candidates, traces };
         let event = self.new_event(id, body)?;

@@ -10,7 +10,7 @@ use trimtab_policy::mutant;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::Failure;
-use trimtab_state::internal::scans::{OpenOverlap, Rescan, ScanRecord, ScanState, TargetScans, confirmed_scans};
+use trimtab_state::internal::scans::{OpenOverlap, Rescan, ScanRecord, ScanState, TargetScans, last_announcement};
 use trimtab_state::scans::{LEADER_SILENCE_MS, Scans};
 use uuid::Uuid;
 
@@ -62,7 +62,7 @@ impl Rescans {
 
     /// `checked` has the revision of the announcements at the last read of the gates, and its time.
     async fn rescan_approved(&self, checked: &mut Option<(u64, Instant)>) -> Result<(), Failure> {
-        let revision = confirmed_scans(&self.scans).await?.map_or(0, |(_, revision)| revision);
+        let revision = last_announcement(&self.scans).await?;
         let max_age = GATES_INTERVAL.max(self.interval * 4);
         if checked.is_some_and(|(known, at)| known == revision && at.elapsed() < max_age) || mutant!(SkipRescan) {
             return Ok(());

@@ -10,6 +10,7 @@ use trimtab_state::internal::scans::{
 };
 use trimtab_state::scans::{Progress, check_clock_skew, check_ledger_ids, check_shrink};
 
+use crate::evaluate::has_read_errors;
 use crate::scanner::Scanner;
 
 /// The shortest time after which the allowance is renewed without a full scan.
@@ -37,7 +38,8 @@ impl Scanner {
             review,
         };
         let record = record.write_once(&self.scans).await?;
-        let recent = RecentScan::new(&record, report, kind, progress.list, &counts);
+        let mut recent = RecentScan::new(&record, report, kind, progress.list, &counts);
+        recent.is_incomplete = has_read_errors(report, &progress.accounting);
         self.of_target().add(&recent, &record, self.settings.interval_ms()).await?;
         Ok(record.review)
     }
@@ -92,7 +94,11 @@ impl Scanner {
     }
 
     async fn listed_actions(&self, report: &ScanReport, counts: &ActionCounts) -> Result<Vec<ListedAction>, Failure> {
-        if counts.listed == 0 { Ok(Vec::new()) } else { ActionLists(&self.scans, report.scan.id).read_shards().await }
+        if counts.listed + counts.approved + counts.marks == 0 {
+            Ok(Vec::new())
+        } else {
+            ActionLists(&self.scans, report.scan.id).read_shards().await
+        }
     }
 
     async fn prepare_review(

@@ -1,11 +1,13 @@
 //! Handles a shard event: takes the shard's lease, reads it with retries and merges its totals into the scan.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
 use trimtab_bus::Lease;
-use trimtab_events::{Event, ScanRef, ScanReport, ScanShard, Trigger, key_of};
+use trimtab_events::internal::shares::{ResourceCounts, ResourceShares};
+use trimtab_events::{Event, Proposed, ScanRef, ScanReport, ScanShard, Trigger, key_of};
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::activity::ScanHistory;
@@ -46,6 +48,8 @@ pub(crate) struct ShardScan {
     pub(crate) other_actions: u64,
     /// The actions in the candidates that this shard has published.
     pub(crate) emitted: u64,
+    /// The candidates with actions that any pass has published, by version.
+    pub(crate) published: BTreeMap<String, Proposed>,
     /// `max_acts` is reached, so no more candidates are published.
     pub(crate) full: bool,
     /// The candidates of this shard, and of those that ended before it began.
@@ -79,7 +83,7 @@ impl Scanner {
         let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &request.shard));
         let Some(mut lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
             let why = format!("shard {} is being read", request.shard);
-            return self.defer_event(event, self.redelivery_delay(event), why, publisher).await;
+            return self.defer_event(event, self.redelivery_delay(event.time.as_millisecond()), why, publisher).await;
         };
         let mut scan = match self.start_shard(request, lease.fence, publisher).await {
             Ok(ShardStart::Read(scan)) => *scan,
@@ -151,6 +155,7 @@ impl Scanner {
             index: request.index,
             other_actions,
             emitted: 0,
+            published: BTreeMap::new(),
             full: false,
             traced: progress.report.candidates,
             page: 0,
@@ -248,6 +253,11 @@ impl Scanner {
         scan.report.failed_shards.insert(scan.shard.clone(), why);
         scan.due = None;
         scan.actions.clear();
+        // Published candidates can still run, so they count towards the limits, as all that the shard is known to have.
+        scan.report.proposed = scan.published.values().copied().fold(Proposed::default(), Proposed::and);
+        scan.report.bytes = scan.report.proposed.bytes;
+        let known = ResourceCounts { logs: scan.published.len() as u64, subscribers: 0 };
+        scan.summary.shares = ResourceShares { affected: known, scanned: known };
         if self.parts.follow.is_some() {
             self.due.record_failure(&scan.shard, &scan.report.scope, self.now_ms()).await?;
         }

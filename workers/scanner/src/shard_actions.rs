@@ -44,10 +44,11 @@ impl ShardActions {
                 *self.counts.approvals.entry(scan).or_default() += 1;
                 self.counts.approved += u64::from(!is_mark);
                 action.is_approved = true;
-            } else if self.counts.listed >= self.capacity {
+            } else if self.counts.listed < self.capacity {
+                self.counts.listed += 1;
+            } else {
                 continue;
             }
-            self.counts.listed += 1;
             self.listed.push(action);
         }
     }

@@ -3,7 +3,7 @@
 pub use crate::scans::action_lists::ActionLists;
 pub use crate::scans::allowance::Spending;
 pub use crate::scans::approvals::{APPROVED, Approval, Approvals, Clearance, ReviewedScan};
-pub use crate::scans::confirmation::{Confirmation, Unconfirmable, confirmed_scans};
+pub use crate::scans::confirmation::{Confirmation, Unconfirmable, last_announcement};
 pub use crate::scans::limits::{Resources, check_volume};
 pub use crate::scans::listed::ListedAction;
 pub use crate::scans::overlap::OpenOverlap;

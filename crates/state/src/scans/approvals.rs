@@ -122,7 +122,7 @@ impl Approvals {
         let Some(review) = own.record.review_of(gate) else { return Ok(closed.unwrap_or(Clearance::Open)) };
         let recent = TargetScans { scans: &self.scans, target: &own.record.target }.recent().await?;
         // A scanner may not have noticed the confirmation of this scan yet.
-        let confirmed = (closed.is_none() && own.record.needs_confirmation()).then_some(gate.scan.id).into_iter();
+        let confirmed = closed.is_none().then_some(gate.scan.id).into_iter();
         let others = recent.approved().rev().filter(|scan| *scan != gate.scan.id);
         let lists = self.load(confirmed.chain(others).collect()).await?;
         let reviews = lists.iter().filter_map(|list| list.record.review.as_ref());

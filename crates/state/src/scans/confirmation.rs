@@ -7,12 +7,12 @@ use uuid::Uuid;
 
 use super::gate::last_key;
 use super::listed::ListedAction;
-use super::recent::{RecentScans, Rescan, ScanState, TargetScans};
+use super::recent::{RecentScan, RecentScans, Rescan, ScanState, TargetScans};
 use super::record::{ScanRecord, StopCause};
 use super::{Gate, Scans};
 use crate::documents::{get, put_if};
 
-/// The latest confirmed scans, so that scanners need not poll every gate. Operators may write only beside the
+/// The latest confirmed or stopped scans, so that scanners need not poll every gate. Operators may write only beside the
 /// protections.
 const CONFIRMED: &str = "confirmed";
 const MAX_CONFIRMED: usize = 100;
@@ -48,10 +48,13 @@ pub struct Confirmation {
 impl Confirmation {
     pub async fn prepare(scans: &Scans, gate: &Gate) -> Result<Confirmation, Unconfirmable> {
         let id = gate.scan.id;
-        if let Some(record) = ScanRecord::read(scans, id).await?.filter(ScanRecord::needs_confirmation) {
+        if let Some(record) = ScanRecord::read(scans, id).await? {
             let recent = TargetScans { scans, target: &record.target }.recent().await?;
             if recent.get(id).ok_or(Unconfirmable::Replaced(id))?.state == ScanState::Obsolete {
                 return Err(Unconfirmable::Obsolete(id));
+            }
+            if !record.needs_confirmation() {
+                return Ok(Confirmation { target: Some(record.target), list: None });
             }
             let actions = record.actions(scans).await?.ok_or(Unconfirmable::Replaced(id))?;
             return Ok(Confirmation { target: Some(record.target.clone()), list: Some((record, actions)) });
@@ -71,47 +74,73 @@ impl Confirmation {
     }
 }
 
-/// The latest confirmed scans of all targets, and the revision of that list.
-pub async fn confirmed_scans(scans: &Scans) -> Result<Option<(Vec<Uuid>, u64)>, Failure> {
-    get(scans.store.as_ref(), PROTECTION_RECORDS, CONFIRMED).await
+/// The scans of all targets that users have confirmed or stopped, newest first, with increasing numbers.
+type Announcements = Vec<(Uuid, u64)>;
+
+async fn announcements(scans: &Scans) -> Result<(Announcements, u64), Failure> {
+    Ok(get(scans.store.as_ref(), PROTECTION_RECORDS, CONFIRMED).await?.unwrap_or_default())
+}
+
+/// A number that changes when a user confirms or stops a scan.
+pub async fn last_announcement(scans: &Scans) -> Result<u64, Failure> {
+    Ok(announcements(scans).await?.1)
 }
 
 pub(super) async fn announce(scans: &Scans, scan: Uuid) -> Result<(), Failure> {
     loop {
-        let stored = confirmed_scans(scans).await?;
-        let (mut all, expect) = stored.map_or((Vec::new(), Expect::Absent), |(all, at)| (all, Expect::Revision(at)));
-        all.insert(0, scan);
+        let (mut all, revision) = announcements(scans).await?;
+        all.insert(0, (scan, revision + 1));
         all.truncate(MAX_CONFIRMED);
+        let expect = if revision == 0 { Expect::Absent } else { Expect::Revision(revision) };
         if put_if(scans.store.as_ref(), PROTECTION_RECORDS, CONFIRMED, &all, expect).await? {
             return Ok(());
         }
     }
 }
 
+/// The scans that stop together with `scan`: the confirmed ones whose actions it runs, and those that run its actions.
+pub(super) async fn related_scans(scans: &Scans, scan: Uuid) -> Result<Vec<Uuid>, Failure> {
+    let Some(record) = ScanRecord::read(scans, scan).await? else { return Ok(Vec::new()) };
+    let mut related: Vec<Uuid> = record.used_approvals().collect();
+    for later in (TargetScans { scans, target: &record.target }).recent().await?.scans {
+        if record.needs_confirmation()
+            && later.fence > record.scan.fence
+            && ScanRecord::read(scans, later.id).await?.is_some_and(|later| later.used_approvals().any(|id| id == scan))
+        {
+            related.push(later.id);
+        }
+    }
+    Ok(related)
+}
+
 impl TargetScans<'_> {
     /// Updates the recent scans with the approvals that were given, withdrawn or have expired.
     pub async fn update_approvals(&self, now_ms: i64) -> Result<RecentScans, Failure> {
         let mut recent = self.recent().await?;
-        let has_replaced = recent.scans.iter().any(|scan| scan.state == ScanState::Replaced);
-        let announced =
-            if has_replaced { confirmed_scans(self.scans).await?.unwrap_or_default().0 } else { Vec::new() };
+        let announced = if recent.scans.is_empty() { Vec::new() } else { announcements(self.scans).await?.0 };
         for scan in recent.scans.clone() {
-            let approved_ms = match scan.state {
-                ScanState::Approved { at_ms, .. } => Some(at_ms),
-                ScanState::Waiting => None,
-                ScanState::Replaced if announced.contains(&scan.id) => None,
+            let number = announced.iter().find(|(id, _)| *id == scan.id).map_or(0, |(_, number)| *number);
+            match scan.state {
+                ScanState::Approved { .. } | ScanState::Waiting => {}
+                ScanState::Replaced if number > 0 => {}
+                ScanState::Passed if number > 0 && !scan.is_outdated => {}
                 _ => continue,
-            };
+            }
             let Some(gate) = self.scans.gate(scan.id).await? else { continue };
-            let state = match (approved_ms, gate.closed()) {
-                (None, None) => {
-                    self.accept_topic_count(scan.id).await?;
-                    ScanState::Approved { at_ms: now_ms, rescan: Rescan::Needed }
+            let state = match (scan.state, gate.closed().is_some()) {
+                (ScanState::Approved { .. } | ScanState::Passed, true) => ScanState::Waiting,
+                (ScanState::Approved { at_ms, number: known, .. }, false) if number <= known => {
+                    if now_ms.saturating_sub(at_ms) <= APPROVAL_MS {
+                        continue;
+                    }
+                    ScanState::Obsolete
                 }
-                (Some(_), Some(_)) => ScanState::Waiting,
-                (Some(at_ms), None) if now_ms.saturating_sub(at_ms) > APPROVAL_MS => ScanState::Obsolete,
-                _ => continue,
+                (ScanState::Passed, false) | (_, true) => continue,
+                (_, false) => ScanState::Approved { at_ms: now_ms, number, rescan: Rescan::Needed },
             };
+            if state != ScanState::Obsolete {
+                self.set_topic_count(scan.id, gate.closed().is_none()).await?;
+            }
             let change = |recent: &mut RecentScans| {
                 recent.change_state(&scan, state);
                 recent.clone()
@@ -121,18 +150,19 @@ impl TargetScans<'_> {
         Ok(recent)
     }
 
-    /// If `max_shrink` stopped the scan, compares later scans with its count.
-    async fn accept_topic_count(&self, scan: Uuid) -> Result<(), Failure> {
+    /// If `max_shrink` stopped the scan, compares later scans with its count, or again with the one before.
+    async fn set_topic_count(&self, scan: Uuid, is_accepted: bool) -> Result<(), Failure> {
         let Some(record) = ScanRecord::read(self.scans, scan).await? else { return Ok(()) };
         let Some(StopCause::Shrink { from, to }) = record.review.map(|review| review.cause) else { return Ok(()) };
-        let accept = |stored: Option<u64>| Ok(((stored == Some(from)).then_some(to), ()));
-        self.scans.compare_and_set(&last_key(self.target, &record.scope), accept).await
+        let (old, new) = if is_accepted { (from, to) } else { (to, from) };
+        let replace = |stored: Option<u64>| Ok(((stored == Some(old)).then_some(new), ()));
+        self.scans.compare_and_set(&last_key(self.target, &record.scope), replace).await
     }
 
     /// Records that this process requests the rescan of an approved scan. False if another one has done so.
-    pub async fn claim_rescan(&self, scan: &super::recent::RecentScan, now_ms: i64) -> Result<bool, Failure> {
-        let ScanState::Approved { at_ms, .. } = scan.state else { return Ok(false) };
-        let state = ScanState::Approved { at_ms, rescan: Rescan::Requested { at_ms: now_ms } };
+    pub async fn claim_rescan(&self, scan: &RecentScan, now_ms: i64) -> Result<bool, Failure> {
+        let ScanState::Approved { at_ms, number, .. } = scan.state else { return Ok(false) };
+        let state = ScanState::Approved { at_ms, number, rescan: Rescan::Requested { at_ms: now_ms } };
         self.update_recent(|recent| recent.change_state(scan, state)).await
     }
 }

@@ -8,7 +8,7 @@ use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::confirmation::announce;
+use super::confirmation::{announce, related_scans};
 use super::recent::TargetScans;
 use super::record::{ScanRecord, scope_key};
 use super::{BUCKET, Scans, decode};
@@ -117,16 +117,16 @@ impl Scans {
     /// # Errors
     /// If the store fails or there is no such gate.
     pub async fn stop(&self, scan: Uuid, why: &str) -> Result<Gate, Failure> {
-        for approved in self.approvals_used_by(scan).await? {
-            let withdraw = |stored: Option<Gate>| Ok((stored.map(|gate| Gate { confirmed_by: None, ..gate }), ()));
-            self.compare_and_set(&gate_key(approved), withdraw).await?;
-        }
-        let apply = |stored: Option<Gate>| {
-            let mut gate = stored.ok_or_else(|| no_gate(scan))?;
-            (gate.stopped, gate.confirmed_by) = (Some(why.to_owned()), None);
-            Ok((Some(gate.clone()), gate))
+        let close = |stored: Option<Gate>| {
+            let gate = stored.map(|gate| Gate { stopped: Some(why.to_owned()), confirmed_by: None, ..gate });
+            Ok((gate.clone(), gate))
         };
-        self.compare_and_set(&gate_key(scan), apply).await
+        let gate = self.compare_and_set(&gate_key(scan), close).await?.ok_or_else(|| no_gate(scan))?;
+        for related in related_scans(self, scan).await? {
+            self.compare_and_set(&gate_key(related), close).await?;
+        }
+        announce(self, scan).await?;
+        Ok(gate)
     }
 
     /// Opens a closed gate on behalf of the user `by`, provided that it still equals the gate that the user reviewed.
@@ -148,8 +148,8 @@ impl Scans {
         };
         let gate = self.compare_and_set(&gate_key(scan), apply).await?;
         // Resuming a scan that had only approved actions restores their approvals.
-        if ScanRecord::read(self, scan).await?.is_some_and(|record| !record.needs_confirmation()) {
-            for approved in self.approvals_used_by(scan).await? {
+        if let Some(record) = ScanRecord::read(self, scan).await?.filter(|record| !record.needs_confirmation()) {
+            for approved in record.used_approvals() {
                 let restore = |stored: Option<Gate>| {
                     let closed = stored.filter(|gate| gate.closed().is_some());
                     Ok((closed.map(|gate| Gate { confirmed_by: Some(by.to_owned()), ..gate }), ()))
@@ -159,11 +159,6 @@ impl Scans {
         }
         announce(self, scan).await?;
         Ok(gate)
-    }
-
-    async fn approvals_used_by(&self, scan: Uuid) -> Result<Vec<Uuid>, Failure> {
-        let approvals = ScanRecord::read(self, scan).await?.into_iter().flat_map(|record| record.approvals);
-        Ok(approvals.filter(|(_, covered)| *covered > 0).map(|(approved, _)| approved).collect())
     }
 
     /// Whether a scan of the target waits for a confirmation. With `follows`, the last full scan of an earlier release

@@ -9,6 +9,7 @@ use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
 use super::recent::TargetScans;
+use super::record::ScanRecord;
 use super::{BUCKET, Budget};
 
 /// A decision with the fencing token `older` left the queue after the scan with `newer` had started.
@@ -75,7 +76,15 @@ impl TargetScans<'_> {
     pub async fn resolve_overlap(&self, open: &OpenOverlap) -> Result<Vec<Uuid>, Failure> {
         let mut repeated = Vec::new();
         for (scan, runnable) in &open.scans {
-            repeated.extend((self.scans.results(*scan).await?.decisions < *runnable).then_some(scan));
+            let (gate, record) = (self.scans.gate(*scan).await?, ScanRecord::read(self.scans, *scan).await?);
+            // A repetition would undo a user's stop.
+            if gate
+                .zip(record)
+                .is_some_and(|(gate, record)| gate.closed().is_none() || record.review_of(&gate).is_some())
+                && self.scans.results(*scan).await?.decisions < *runnable
+            {
+                repeated.push(*scan);
+            }
         }
         let (store, resolved) = (self.scans.store.as_ref(), Resolved { revision: open.revision });
         let is_first =

@@ -21,12 +21,14 @@ pub enum ScanState {
     Passed,
     /// It is stopped.
     Waiting,
-    /// It is stopped, as is a later scan of its resources. It can still be confirmed.
+    /// It is stopped, and a later scan of its resources is stopped or incomplete. It can still be confirmed.
     Replaced,
     /// It was stopped, but its actions have run or are no longer due, or its approval has expired.
     Obsolete,
     Approved {
         at_ms: i64,
+        /// The number of its announcement. Each confirmation gets a rescan.
+        number: u64,
         rescan: Rescan,
     },
 }
@@ -50,16 +52,19 @@ pub struct RecentScan {
     /// The fencing token at its start.
     pub(crate) fence: u64,
     pub(crate) ended_ms: i64,
+    /// By then, its request has found the gate and is acknowledged.
+    pub(super) keep_until_ms: i64,
     /// A hash.
     pub(crate) scope: String,
-    pub(crate) is_incomplete: bool,
+    /// Some metadata could not be read.
+    pub is_incomplete: bool,
     /// It was stopped for signs of wrong metadata.
     is_doubtful: bool,
     /// A later scan has read its resources.
     pub(crate) is_outdated: bool,
     /// An estimate for all its documents.
     pub(super) stored_bytes: u64,
-    /// It is old, but some of its decisions may still be queued.
+    /// It is old, but some of its decisions may still be queued, or `status` reports it.
     pub(super) is_unfinished: bool,
 }
 
@@ -76,6 +81,7 @@ impl RecentScan {
             runnable,
             fence,
             ended_ms: report.ended_ms,
+            keep_until_ms: report.ended_ms + 3000 + ((report.ended_ms - report.started_ms) / 8).clamp(0, 30_000),
             scope: scope_key(&record.target, &record.scope),
             is_incomplete: !report.complete,
             is_doubtful: record.review.iter().any(|review| review.cause != StopCause::Volume),
@@ -96,10 +102,16 @@ impl RecentScan {
         let is_trusted = !later.is_incomplete && !later.is_doubtful;
         self.is_outdated = true;
         self.state = match (self.state, record.approvals.get(&self.id)) {
-            (ScanState::Waiting | ScanState::Replaced, _) if later.state == ScanState::Waiting => ScanState::Replaced,
-            (ScanState::Waiting | ScanState::Replaced, _) if !later.is_incomplete => ScanState::Obsolete,
+            (ScanState::Waiting | ScanState::Replaced, _)
+                if later.state == ScanState::Waiting || later.is_incomplete =>
+            {
+                ScanState::Replaced
+            }
+            (ScanState::Waiting | ScanState::Replaced, _) => ScanState::Obsolete,
             (ScanState::Approved { .. }, Some(0)) if is_trusted => ScanState::Obsolete,
-            (ScanState::Approved { at_ms, .. }, Some(_)) => ScanState::Approved { at_ms, rescan: Rescan::Finished },
+            (ScanState::Approved { at_ms, number, .. }, Some(_)) => {
+                ScanState::Approved { at_ms, number, rescan: Rescan::Finished }
+            }
             (state, _) => state,
         };
     }

@@ -137,7 +137,38 @@ async fn approval_ends_with_a_stop_or_after_a_week() {
     let stopped = f.0.stop(rescan.scan.id, "stopped by bob").await.unwrap();
     assert_eq!(approvals(0).await, 0);
     f.0.confirm(&stopped, "bob").await.unwrap();
-    assert_eq!([approvals(0).await, approvals(167 * HOUR).await, approvals(169 * HOUR).await], [1, 1, 0]);
+    // Both scans are confirmed now.
+    assert_eq!([approvals(0).await, approvals(167 * HOUR).await, approvals(169 * HOUR).await], [2, 2, 0]);
+}
+
+#[tokio::test]
+async fn stop_reaches_the_rescan_and_is_not_undone_by_a_repetition() {
+    let f = Fixture::new();
+    let first = f.0.confirm(&f.finish(report(1, &topic(1)), true).await, "anna").await.unwrap();
+    let state = async || f.of().update_approvals(0).await.unwrap().scans[0].state;
+    state().await;
+    f.finish(report(2, &topic(1)), false).await;
+    assert!(matches!(state().await, ScanState::Approved { rescan: Rescan::Finished, .. }));
+    f.0.confirm(&first, "anna").await.unwrap();
+    assert!(matches!(state().await, ScanState::Approved { rescan: Rescan::Needed, .. }));
+
+    for repeated in [1, 0] {
+        f.of().record_overlap(1, 2).await.unwrap();
+        let open = f.of().open_overlap().await.unwrap().unwrap();
+        assert_eq!(f.of().resolve_overlap(&open).await.unwrap().len(), repeated);
+        f.0.stop(first.scan.id, "stopped by bob").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn scan_that_a_user_stopped_stays_visible_and_can_be_confirmed() {
+    let f = Fixture::new();
+    let full = f.finish(report(1, &Scope::default()), false).await;
+    let stopped = f.0.stop(full.scan.id, "stopped by bob").await.unwrap();
+    f.of().update_approvals(0).await.unwrap();
+    f.finish(report(2, &topic(1)), false).await;
+    assert_eq!(f.status(2).await[0], Kind::ScanStopped);
+    assert!(Confirmation::prepare(&f.0, &stopped).await.is_ok());
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ pub struct ActionCounts {
     pub shards: u64,
     pub shares: ResourceShares,
     pub marks: u64,
-    /// The actions and marks in the lists.
+    /// The actions and marks in the lists that have no approval.
     pub listed: u64,
     /// The actions that an approval covers, without marks.
     pub approved: u64,
@@ -149,8 +149,13 @@ impl ScanRecord {
 
     /// The actions that confirming the scan approves, by subject. `None` if it has no such list.
     pub async fn actions(&self, scans: &Scans) -> Result<Option<Vec<ListedAction>>, Failure> {
-        let Some(review) = &self.review else { return Ok(None) };
+        let Some(review) = self.review.as_ref().filter(|_| self.needs_confirmation()) else { return Ok(None) };
         ActionLists(scans, self.scan.id).read_review(self.scan.fence, review.pages).await
+    }
+
+    /// The confirmed scans that cover one of its decisions.
+    pub(super) fn used_approvals(&self) -> impl Iterator<Item = Uuid> {
+        self.approvals.iter().filter(|(_, covered)| **covered > 0).map(|(scan, _)| *scan)
     }
 
     /// Whether a limit stopped an action that had no approval.

@@ -66,14 +66,10 @@ impl Retention<'_> {
                 (_, ScanKind::Manual | ScanKind::Triggered) => &mut partial,
                 (_, ScanKind::Followed) => &mut followed,
             };
-            if window.admit(scan) {
+            if window.admit(scan) || (scan.ended_ms..scan.keep_until_ms).contains(&self.now_ms) {
                 continue;
             }
-            let may_be_queued = scan.runnable > 0
-                && self.now_ms.saturating_sub(scan.ended_ms) <= self.valid_ms
-                && ((scan.is_unfinished && !recheck)
-                    || self.of.scans.results(scan.id).await?.decisions < scan.runnable);
-            if may_be_queued { unfinished.push(scan) } else { deleted.push(scan) }
+            if self.is_unfinished(scan, recheck).await? { unfinished.push(scan) } else { deleted.push(scan) }
         }
         // Of several scans of a resource, the queue has the decision of the oldest.
         unfinished.sort_by_key(|scan| (std::cmp::Reverse(scan.runnable), scan.fence));
@@ -97,6 +93,16 @@ impl Retention<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn is_unfinished(&self, scan: &RecentScan, recheck: bool) -> Result<bool, Failure> {
+        if scan.is_unfinished && !recheck {
+            return Ok(true);
+        }
+        let results = if scan.runnable > 0 { self.of.scans.results(scan.id).await? } else { Default::default() };
+        let has_failed = !scan.is_outdated && (scan.is_incomplete || results.unsuccessful > 0);
+        Ok(has_failed
+            || (results.decisions < scan.runnable && self.now_ms.saturating_sub(scan.ended_ms) <= self.valid_ms))
     }
 
     async fn delete_part(&self, prefix: &str, scan: Uuid) -> Result<(), Failure> {

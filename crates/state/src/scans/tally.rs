@@ -95,6 +95,16 @@ impl TallyPart {
         let tally = &mut self.tally;
         let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
         self.last_ms = self.last_ms.max(outcome.ended_ms);
+        // The mark of one partition changes the verdict of the others.
+        if matches!(outcome.status, Status::Skipped | Status::Failed)
+            && !matches!(code, "gone" | trimtab_policy::PROTECTED)
+            && (outcome.verdict, code) != (Verdict::Mark, "changed")
+        {
+            self.unsuccessful += 1;
+            let why = outcome.explanations().next().map_or("", |reason| &reason.says);
+            let example = (outcome.subject.clone(), format!("{} ({code}): {why}", outcome.status.name()));
+            self.example = self.example.take().into_iter().chain([example]).min();
+        }
         // A mark is not one of the proposed actions.
         if outcome.verdict != Verdict::Mark {
             *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
@@ -106,14 +116,6 @@ impl TallyPart {
         }
         if outcome.status == Status::Skipped {
             *self.skipped.entry(code.to_owned()).or_default() += 1;
-        }
-        if matches!(outcome.status, Status::Skipped | Status::Failed)
-            && !matches!(code, "gone" | trimtab_policy::PROTECTED)
-        {
-            self.unsuccessful += 1;
-            let why = outcome.explanations().next().map_or("", |reason| &reason.says);
-            let example = (outcome.subject.clone(), format!("{} ({code}): {why}", outcome.status.name()));
-            self.example = self.example.take().into_iter().chain([example]).min();
         }
         if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
             let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");

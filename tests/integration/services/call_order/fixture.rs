@@ -94,7 +94,12 @@ impl Fixture {
             policy: PolicyConfig::default(),
             caps: Caps { max_share: 1.0, ..Caps::default() },
             mode: Mode::Apply,
-            target: Arc::new(MockTarget { calls: calls.clone(), current: Mutex::new(Some(before)), after_action }),
+            target: Arc::new(MockTarget {
+                calls: calls.clone(),
+                current: Mutex::new(Some(before)),
+                after_action,
+                before_failure: Mutex::default(),
+            }),
             scans: Scans::new(store.clone()),
             out: Publisher::new(bus.clone()),
             journal: Arc::new(journal.unwrap()),

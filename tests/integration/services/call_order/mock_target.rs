@@ -19,6 +19,8 @@ pub(super) struct MockTarget {
     pub(super) current: Mutex<Option<Candidate>>,
     /// Replaces `current` when an action succeeds.
     pub(super) after_action: Candidate,
+    /// If set, a scan yields these and then fails.
+    pub(super) before_failure: Mutex<Option<Vec<Candidate>>>,
 }
 
 impl MockTarget {
@@ -41,6 +43,10 @@ impl Inventory for MockTarget {
     }
 
     fn scan<'a>(&'a self, _: &'a str, _: &'a Scope, _: ReadsOf<'a>) -> BoxStream<'a, Result<Item, TargetError>> {
+        if let Some(candidates) = self.before_failure.lock().unwrap().clone() {
+            let failure = TargetError::new(trimtab_targets::Class::Refused, "reading the shard", "denied");
+            return Box::pin(stream::iter(candidates.into_iter().map(Item::Candidate).map(Ok).chain([Err(failure)])));
+        }
         Box::pin(stream::once(async {
             target_call(&self.calls, "scan").await.map(|()| Item::Candidate(self.candidate().unwrap()))
         }))

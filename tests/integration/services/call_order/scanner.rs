@@ -185,3 +185,28 @@ async fn incremental_scans_share_one_limit() {
         assert_eq!(gate.closed().is_some(), closed, "{trigger:?} after {used} actions: {gate:?}");
     }
 }
+
+#[tokio::test]
+async fn candidates_that_a_failed_shard_has_published_count_towards_the_limits() {
+    let mut f = Fixture::new();
+    f.caps.max_bytes = 1;
+    let renamed = |number| {
+        let mut topic = f.target.candidate().unwrap().topic().unwrap().clone();
+        topic.subject += &format!("{number}");
+        trimtab_events::Candidate::Ledger(Box::new(topic))
+    };
+    *f.target.before_failure.lock().unwrap() = Some((0..40).map(renamed).collect());
+    f.scan(Trigger::Cli).await;
+    let gate = f.scans.gate(SCAN.id).await.unwrap().unwrap();
+    assert_eq!((gate.proposed.acts, gate.incomplete, gate.closed().is_some()), (32, true, true));
+}
+
+#[tokio::test]
+async fn request_is_not_scanned_again_after_its_gate_is_deleted() {
+    let f = Fixture::new();
+    f.scan(Trigger::Cli).await;
+    f.scans.forget_gate(SCAN.id).await.unwrap();
+    f.calls.take();
+    f.request_scan(Trigger::Cli).await.unwrap();
+    assert_eq!(f.calls.take(), [""; 0]);
+}

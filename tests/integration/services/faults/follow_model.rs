@@ -172,10 +172,10 @@ async fn busy_topic_is_proposed_once_between_full_scans() {
     // Once by the full scan and once by an incremental scan.
     assert_eq!((workers.full_scans(), workers.proposal_count(&subject("a/x"))), (1, 2));
     assert!(workers.reports().len() > 40, "the topic was rescanned after its changes");
-    // The gates of scans without proposals are deleted.
+    // Only the gates of these two scans and of the last 20 remain.
     let_pass_async(3 * MINUTE).await;
     let gates = workers.store.list("scans", "gate/", None, 1000).await.unwrap();
-    assert_eq!(gates.len(), 2);
+    assert_eq!(gates.len(), 22);
     let_pass_async(15 * MINUTE).await;
     target.notify_changed("a/x");
     let_pass_async(3 * MINUTE).await;

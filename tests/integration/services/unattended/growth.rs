@@ -70,6 +70,8 @@ mod soak {
             }
             // For the last actions, repeated scans and deletions.
             let_pass(Duration::from_secs(30));
+            post(port, &json!({}));
+            let_pass(Duration::from_secs(5));
             size()
         });
         println!("{early} bytes after {} scans, {late} after {all}", all / 10);

@@ -41,7 +41,7 @@ pub(crate) async fn limits(Caller(console, user): Caller, Query(query): Query<Fl
 async fn read_actions(console: &Console, scan: &ScanView) -> Result<Option<Vec<ListedAction>>, Failure> {
     let scans = &console.parts.scans;
     let record = if scan.state == "stopped" { ScanRecord::read(scans, scan.id).await? } else { None };
-    let Some(record) = record.filter(ScanRecord::needs_confirmation) else { return Ok(None) };
+    let Some(record) = record else { return Ok(None) };
     record.actions(scans).await
 }
 

@@ -6,7 +6,7 @@ use trimtab_runtime::worker::Failure;
 
 use super::problem::{Kind, Problem};
 use crate::scans::recent::{RecentScan, RecentScans, Rescan, ScanState, TargetScans};
-use crate::scans::record::ScanKind;
+use crate::scans::record::{ScanKind, ScanRecord};
 use crate::scans::tally::Results;
 use crate::scans::{Gate, Leader};
 
@@ -66,7 +66,8 @@ impl Check<'_> {
                 _ => continue,
             };
             let Some(gate) = self.of.scans.gate(scan.id).await? else { continue };
-            if self.closed_gate(&gate, true) {
+            let record = ScanRecord::read(self.of.scans, scan.id).await?;
+            if self.closed_gate(&gate, record.is_some_and(|record| record.needs_confirmation())) {
                 stopped += 1;
                 continue;
             }
@@ -140,8 +141,18 @@ impl Check<'_> {
         }
         let last_outcome_ms = all.iter().map(|(_, results)| results.last_ms).max().unwrap_or(0);
         for (index, (scan, _)) in all.iter().enumerate().filter(|(_, (scan, _))| !scan.is_outdated) {
+            if !scan.is_incomplete && scan.runnable == 0 {
+                continue;
+            }
+            // A full scan could act outside the scope that the operator has chosen.
+            let scope = ScanRecord::read(self.of.scans, scan.id).await?.map(|record| record.scope);
+            let again = &match scope.filter(|scope| !scope.is_all()) {
+                Some(scope) if self.has_bus => format!("run `trimtab scan` for {scope}"),
+                Some(scope) => format!("repeat the webhook call or `trimtab run --apply` for {scope}"),
+                None => self.scan_again().to_owned(),
+            };
             if scan.is_incomplete {
-                let (id, target, again) = (scan.id, self.of.target, self.scan_again());
+                let (id, target) = (scan.id, self.of.target);
                 let message = format!(
                     "scan {id} could not read all of target {target}, so more may be due; `trimtab plan` shows the \
                      causes; correct them, then {again}"
@@ -149,21 +160,21 @@ impl Check<'_> {
                 self.report(Kind::ScanIncomplete, &message);
             }
             let of_scope: Vec<_> = all[index..].iter().filter(|(other, _)| other.scope == scan.scope).collect();
-            self.missing_outcomes(&of_scope, last_outcome_ms);
-            self.unsuccessful(&of_scope);
+            self.missing_outcomes(&of_scope, last_outcome_ms, again);
+            self.unsuccessful(&of_scope, again);
         }
         Ok(())
     }
 
     /// `of_scope` has the scans of one scope, newest first.
-    fn missing_outcomes(&mut self, of_scope: &[&(&RecentScan, Results)], last_outcome_ms: i64) {
+    fn missing_outcomes(&mut self, of_scope: &[&(&RecentScan, Results)], last_outcome_ms: i64, again: &str) {
         let unfinished = of_scope.iter().take_while(|(scan, results)| results.decisions < scan.runnable);
         let (Some((first, _)), (scan, results)) = (unfinished.last(), of_scope[0]) else { return };
         let (actions, idle_ms) =
             (count(scan.runnable - results.decisions, "action"), self.now_ms - first.ended_ms.max(last_outcome_ms));
         let message = format!("scan {} of target {} has {actions} without an outcome", scan.id, self.of.target);
         if idle_ms > STALL_MS {
-            let (idle, again) = (ago(idle_ms), self.scan_again());
+            let idle = ago(idle_ms);
             let remedy = format!("solve any other problem, check the workers' logs, then {again}");
             self.report(Kind::ActionsStalled, &format!("{message}, and none has ended for {idle}; {remedy}"));
         } else {
@@ -171,7 +182,7 @@ impl Check<'_> {
         }
     }
 
-    fn unsuccessful(&mut self, of_scope: &[&(&RecentScan, Results)]) {
+    fn unsuccessful(&mut self, of_scope: &[&(&RecentScan, Results)], again: &str) {
         let attempts = of_scope.iter().take_while(|(scan, _)| scan.runnable > 0);
         let attempts: Vec<_> = attempts.filter(|(_, results)| results.decisions > 0).collect();
         let Some((scan, results)) = attempts.first() else { return };
@@ -181,10 +192,8 @@ impl Check<'_> {
         let repeated = if times > 1 { format!(" in {times} scans in a row") } else { String::new() };
         let message = format!(
             "{actions} of scan {} of target {} did not succeed, such as that on {subject}{repeated}: {why}. \
-             `trimtab audit list` shows all; correct the cause or exclude the resource with `trimtab protect`, then {}",
-            scan.id,
-            self.of.target,
-            self.scan_again()
+             `trimtab audit list` shows all; correct the cause or exclude the resource with `trimtab protect`, then {again}",
+            scan.id, self.of.target,
         );
         // A resource that changed during one scan is normal, if a timer tries again.
         let is_final = self.recent.interval_ms.is_none() && self.now_ms - results.last_ms > STALL_MS;

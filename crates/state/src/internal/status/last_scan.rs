@@ -60,7 +60,7 @@ async fn read_scan(
         Some(gate) if gate.incomplete => "incomplete",
         Some(_) => "finished",
         None if has_failed && leader.ended => "incomplete",
-        // The gate of an incremental scan that proposed nothing is deleted.
+        // Release 0.1.0 deleted the gate of an incremental scan that proposed nothing.
         None if leader.ended => "finished",
         None if silent_ms > LEADER_SILENCE_MS => {
             let message = format!(
