@@ -103,6 +103,7 @@ impl Scanner {
         let mut progress = Progress::begun(request.trigger, report, count);
         let recent = self.while_leading(lease, scan, self.of_target().update_approvals(now)).await??;
         progress.counts.approvals = recent.approved().map(|approved| (approved, 0)).collect();
+        progress.counts.only_approved = self.of_target().is_rescan(&recent, request).await?;
         // Scans that trimtab starts by itself may name topics that were deleted since.
         if !(request.trigger.follows() || request.trigger == Trigger::Revisit) {
             progress

@@ -16,6 +16,9 @@ use crate::scanner::Scanner;
 /// The shortest time after which the allowance is renewed without a full scan.
 const MIN_PERIOD_MS: i64 = 24 * 3600 * 1000;
 
+const ONLY_APPROVED: &str = "a scan that follows a confirmation runs only the actions that were shown; the next scan \
+                             checks any others against the limits";
+
 impl Scanner {
     /// Records a finished scan. Returns its review if a limit has stopped it.
     pub(crate) async fn review_scan(
@@ -61,7 +64,9 @@ impl Scanner {
         if kind == ScanKind::Full {
             self.of_target().renew_allowance(report, resources).await?;
         }
-        let why = if kind.uses_allowance() {
+        let why = if counts.only_approved {
+            (report.proposed.acts > 0).then(|| ONLY_APPROVED.to_owned())
+        } else if kind.uses_allowance() {
             let period_ms = self.settings.interval_ms().unwrap_or(0).saturating_mul(2).max(MIN_PERIOD_MS);
             let actions = &self.listed_actions(report, counts).await?;
             self.of_target().spend_allowance(&Spending { report, kind, resources, actions, period_ms }, caps).await?

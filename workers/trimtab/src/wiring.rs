@@ -139,6 +139,13 @@ fn open_local_store(config: &ProcessConfig, access: StoreAccess) -> anyhow::Resu
     Ok(if access == StoreAccess::Exclusive { SqliteStore::open(file) } else { SqliteStore::open_shared(file) }?)
 }
 
+/// Whether the store is a SQLite file that is known to have no worker process.
+pub(crate) fn is_local_store_idle(config: &ProcessConfig) -> bool {
+    let open = |directory: std::path::PathBuf| std::fs::File::open(directory.join(format!("{STORE_FILE}.lock"))).ok();
+    config.nats.url.is_none()
+        && config.state_dir().ok().and_then(open).is_some_and(|lock| lock.try_lock_shared().is_ok())
+}
+
 /// Creates the SQLite store if it is the configured one and does not exist.
 pub(crate) fn create_local_store(config: &ProcessConfig) -> anyhow::Result<()> {
     if config.nats.url.is_none() && !config.state_dir()?.join(STORE_FILE).exists() {

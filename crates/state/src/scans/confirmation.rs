@@ -2,13 +2,14 @@
 
 use trimtab_bus::Expect;
 use trimtab_bus::internal::PROTECTION_RECORDS;
+use trimtab_events::{ScanRequest, Trigger};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
 use super::gate::last_key;
 use super::listed::ListedAction;
 use super::recent::{RecentScan, RecentScans, Rescan, ScanState, TargetScans};
-use super::record::{ScanRecord, StopCause};
+use super::record::{ScanRecord, StopCause, scope_key};
 use super::{Gate, Scans};
 use crate::documents::{get, put_if};
 
@@ -157,6 +158,19 @@ impl TargetScans<'_> {
         let (old, new) = if is_accepted { (from, to) } else { (to, from) };
         let replace = |stored: Option<u64>| Ok(((stored == Some(old)).then_some(new), ()));
         self.scans.compare_and_set(&last_key(self.target, &record.scope), replace).await
+    }
+
+    /// Whether a confirmed list is the reason for `request`.
+    pub async fn is_rescan(&self, recent: &RecentScans, request: &ScanRequest) -> Result<bool, Failure> {
+        let scope = scope_key(self.target, &request.scope);
+        for scan in recent.scans.iter().filter(|scan| request.trigger == Trigger::Revisit && scan.scope == scope) {
+            if matches!(scan.state, ScanState::Approved { rescan: Rescan::Requested { .. }, .. })
+                && ScanRecord::read(self.scans, scan.id).await?.is_some_and(|record| record.needs_confirmation())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Records that this process requests the rescan of an approved scan. False if another one has done so.

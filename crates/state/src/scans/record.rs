@@ -62,6 +62,8 @@ pub struct ActionCounts {
     pub listed: u64,
     /// The actions that an approval covers, without marks.
     pub approved: u64,
+    /// A confirmation has started the scan, so it may run nothing else.
+    pub only_approved: bool,
     /// The scans that were confirmed when this one started, each with the actions and marks that it covers.
     pub approvals: BTreeMap<Uuid, u64>,
 }

@@ -46,7 +46,13 @@ struct MergedRequest {
 }
 
 fn key_of(request: &ScanRequest) -> String {
-    format!("{:?}/{}", ScanKind::of(request.trigger, &request.scope), scope_key(&request.target, &request.scope))
+    // The scan for a confirmation runs only approved actions, so it cannot serve another trigger.
+    let origin = if request.trigger == Trigger::Revisit { "again/" } else { "" };
+    format!(
+        "{origin}{:?}/{}",
+        ScanKind::of(request.trigger, &request.scope),
+        scope_key(&request.target, &request.scope)
+    )
 }
 
 pub(super) fn requests_key(target: &str) -> String {

@@ -47,7 +47,11 @@ async fn bus_without_the_bucket_works_and_setup_adds_it() {
     let streams = request("STREAM.LIST").await;
     let names = streams["streams"].as_array().unwrap().iter().map(|one| (&one["config"]["name"], &one["state"]));
     let queues: Vec<_> = names.filter(|(name, _)| name.as_str().unwrap().starts_with("TT_")).collect();
-    assert!(queues.len() == 8 && queues.iter().all(|(_, state)| state["last_seq"] == 0), "{queues:?}");
+    // The one audit record is that of the protection.
+    assert!(
+        queues.len() == 8 && queues.iter().all(|(name, state)| state["last_seq"] == u64::from(*name == "TT_RES")),
+        "{queues:?}"
+    );
 
     // The documented way to remove a retired bookie.
     let id = console.disks()["clusters"][0]["bookies"][0]["id"].as_str().unwrap().to_owned();

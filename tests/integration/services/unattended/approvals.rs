@@ -60,9 +60,13 @@ fn approval_outlasts_later_scans_and_covers_only_its_list() {
     fleet.pause("TT_DEC.executor", false);
     fleet.drain(&["TT_DEC"]);
     assert_eq!(fleet.target.held(0..1), [1]);
+    // The confirmation runs nothing else, although that would fit the limits.
+    fleet.target.fill(0..2);
     let _ = fleet.confirm(&shrunk).exits(0);
-    eventually!("the last purge", fleet.target.held(0..1), |held| *held == [0]);
+    eventually!("the approved purge", fleet.target.held(0..1), |held| *held != [2]);
+    assert_eq!((fleet.settle().len(), fleet.target.held(0..2)), (1, vec![1, 1]));
     fleet.scan(0);
+    eventually!("the other purges", fleet.target.held(0..2), |held| *held == [0, 0]);
 }
 
 #[test]

@@ -55,8 +55,9 @@ async fn confirm_scan(process: &Process, journal: &Journal, scan: Uuid, by: &str
     let confirmation = Confirmation::prepare(&process.scans, &gate).await?;
     journal.write(entry(scan, "", json!({ "scan": scan, "by": by, "why": gate.stopped }))).await?;
     process.scans.confirm(&gate, by).await?;
+    let listed = confirmation.list.as_ref().map(|(_, actions)| actions.len() as u64);
     let review = confirmation.list.and_then(|(record, _)| record.review);
-    let actions = count(review.as_ref().map_or(gate.proposed.acts, |review| review.listed.acts), "action");
+    let actions = count(listed.unwrap_or(gate.proposed.acts), "action");
     println!("Confirmed: {actions} of scan {scan} may be executed.");
     if let Some(StopCause::Shrink { to, .. }) = review.as_ref().map(|review| review.cause) {
         println!("max_shrink now compares later scans with the new count, {to}.");
@@ -72,7 +73,7 @@ async fn confirm_scan(process: &Process, journal: &Journal, scan: Uuid, by: &str
     }
     if review.is_some() {
         println!(
-            "A new scan checks the actions and runs those that are still due; `trimtab status` shows its outcomes."
+            "A new scan runs those that are still due and not protected; `trimtab audit list` shows the outcomes."
         );
     }
     Ok(Exit::Done)

@@ -92,6 +92,12 @@ async fn read_report(
         own.retain(|one| !is_former || matches!(one.kind, Kind::ScanStopped | Kind::ScanStalled | Kind::Unknown));
         found.extend(own);
     }
+    for target in targets.iter_mut().filter(|target| target.state == "running" && wiring::is_local_store_idle(config)) {
+        let message =
+            format!("the process that scanned target {} has exited; start `trimtab run --apply`", target.name);
+        found.push(Problem::new(Kind::ScanStalled, Some(&target.name), &message));
+        target.state = "stalled";
+    }
     let dead_letters = bus::count_dead_letters(&backends, &mut found).await;
     pipeline.retain_targets(selected);
     let (notes, problems) = found.into_iter().partition(|problem| problem.kind.is_note());

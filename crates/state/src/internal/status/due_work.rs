@@ -27,7 +27,9 @@ pub async fn undone_work(of: TargetScans<'_>, has_bus: bool, now_ms: i64) -> Res
         let (target, again) = (of.target, check.scan_again());
         check.report(
             Kind::ScanIncomplete,
-            &format!("scan {scan} cannot read target {target}: {why}; correct that, then {again}"),
+            &format!(
+                "scan {scan} cannot read target {target}: {why}; correct that, then wait for the next scan or {again}"
+            ),
         );
     }
     check.requests().await?;

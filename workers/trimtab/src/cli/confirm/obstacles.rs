@@ -1,11 +1,8 @@
 //! Finds what keeps confirmed actions from running.
 
-use std::fs::{File, TryLockError};
-
 use trimtab_state::internal::status::{Kind, Problem, diagnose, stopped_targets};
 
 use crate::cli::status::{Patience, read_pipeline};
-use crate::config::ProcessConfig;
 use crate::process::Process;
 use crate::wiring;
 
@@ -19,7 +16,7 @@ pub(super) async fn find_obstacles(process: &Process, target: &str) -> Vec<Strin
             Ok(bus) => problems.extend(diagnose(&read_pipeline(&bus, Patience::Thorough).await, &targets.into())),
             Err(e) => problems.push(Problem::unknown("the state of the workers", e)),
         }
-    } else if !is_store_in_use(config) {
+    } else if wiring::is_local_store_idle(config) {
         others.push("no process is running on this state directory; start `trimtab run --apply`".to_owned());
     }
     // Actions run without an audit worker.
@@ -28,10 +25,4 @@ pub(super) async fn find_obstacles(process: &Process, target: &str) -> Vec<Strin
         problems.into_iter().partition(|problem| problem.kind.is_note() || problem.kind == Kind::Unknown);
     uncertain.into_iter().for_each(|problem| crate::terminal::warn(problem.message));
     certain.into_iter().map(|problem| problem.message).chain(others).collect()
-}
-
-fn is_store_in_use(config: &ProcessConfig) -> bool {
-    let lock =
-        config.state_dir().ok().and_then(|dir| File::open(dir.join(format!("{}.lock", wiring::STORE_FILE))).ok());
-    lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
