@@ -1,6 +1,7 @@
 //! Selects the protections of one cluster, and refuses to return them if some may be missing.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +63,25 @@ impl Precondition for Guard {
 }
 
 impl Guard {
+    /// The unexpired protections for this target that `directory` remembers of other stores, and that this one lacks.
+    /// Each name comes with its file.
+    pub async fn remembered_only_in(&self, directory: &Path) -> Result<Vec<(PathBuf, String)>, Failure> {
+        let (copies, now_ms) = (self.shared.read_other_files_in(Some(directory))?, self.shared.clock.now_ms());
+        if copies.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names = |copy: &Backup| -> BTreeSet<String> {
+            let active = copy.protections.iter().filter(|one| now_ms < one.end_ms());
+            let own = active.filter(|one| one.target == self.target.name || !one.subject.contains("://"));
+            own.map(|one| one.subject.clone()).collect()
+        };
+        let (own, mut missing) = (self.shared.read().await?.content, Vec::new());
+        for (file, copy) in copies.iter().filter(|(_, copy)| copy.store.id != own.store.id) {
+            missing.extend(names(copy).difference(&names(&own)).map(|name| (file.clone(), name.clone())));
+        }
+        Ok(missing)
+    }
+
     /// Sends no request.
     pub fn new(shared: Arc<RememberedStore>, target: GuardedTarget) -> Arc<Guard> {
         let guard = Guard { shared, target, state: Mutex::default() };

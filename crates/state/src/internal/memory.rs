@@ -215,13 +215,21 @@ impl RememberedStore {
     }
 
     fn read_other_files(&self) -> Result<Vec<(PathBuf, Backup)>, Failure> {
-        let Some(directory) = self.directory().filter(|directory| directory.is_dir()) else { return Ok(Vec::new()) };
+        self.read_other_files_in(self.directory())
+    }
+
+    /// The copies in `directory` of stores at other locations.
+    pub(super) fn read_other_files_in(&self, directory: Option<&Path>) -> Result<Vec<(PathBuf, Backup)>, Failure> {
+        let Some(directory) = directory.filter(|directory| directory.is_dir()) else { return Ok(Vec::new()) };
         let mut others = Vec::new();
         for entry in directory.read_dir().map_err(|e| unreadable(directory, &e))? {
             let file = entry.map_err(|e| unreadable(directory, &e))?.path();
             let name = file_name(&file);
             let hash = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(".json")).unwrap_or_default();
-            if hash.len() == 12 && hash.bytes().all(|c| c.is_ascii_hexdigit()) && Some(&file) != self.file.as_ref() {
+            if hash.len() == 12
+                && hash.bytes().all(|c| c.is_ascii_hexdigit())
+                && file.file_name() != self.file.as_deref().and_then(Path::file_name)
+            {
                 others.extend(read_file(&file)?.map(|copy| (file, copy)));
             }
         }

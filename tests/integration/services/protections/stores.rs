@@ -136,9 +136,13 @@ fn a_protection_is_not_shortened_by_mistake() {
 #[test]
 #[ignore = "needs nats-server"]
 fn protection_in_the_default_directory_binds_a_command_with_another_store() {
+    [Store::Sqlite, Store::NatsKv].into_iter().for_each(check_default_directory);
+}
+
+fn check_default_directory(store: Store) {
     let (server, account) = start_server();
     ["HELD", "FREE"].iter().for_each(|name| account.seed_stream(name, &[]));
-    let (cli, default) = (Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE)), Cli::new(Store::Sqlite, ""));
+    let (cli, default) = (Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE)), Cli::new(store, ""));
     cli.plan_until_due(2, &[]);
     default.protect("jetstream://$G/HELD");
     let apply = ["apply", &cli.path("plan.json"), "--config", &cli.config_file()];

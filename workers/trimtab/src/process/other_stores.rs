@@ -64,6 +64,20 @@ impl Process {
                  repeat `trimtab protect` with this configuration, or remove them there"
             );
         }
+        let mut remembered = self.guard.remembered_only_in(&directory).await.unwrap_or_else(|e| {
+            warn!("cannot check {shown} for the protections of other stores: {e}");
+            Vec::new()
+        });
+        remembered.retain(|(_, name)| Pattern::parse(name).is_ok() && !names.contains(name));
+        if let Some((file, first)) = remembered.first() {
+            warn!(
+                count = remembered.len(),
+                "excluding names such as {first:?} that another store protects, according to {}; give that file to \
+                 `trimtab protect --import` with this configuration, or remove it if they do not apply",
+                file.display()
+            );
+        }
+        names.extend(remembered.into_iter().map(|(_, name)| name));
         names
     }
 }
