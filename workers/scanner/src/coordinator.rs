@@ -38,7 +38,10 @@ impl Scanner {
         // By the age of the scan and not of the request, so that the request ends soon after its scan.
         let delay = self.redelivery_delay(progress.as_ref().map_or(self.now_ms(), |known| known.report.started_ms));
         let checked = match progress.filter(|_| leads) {
-            None => self.lead_scan(request, publisher).await,
+            None => match self.lead_scan(request, publisher).await {
+                Ok(false) if !leads => return self.wait_for_turn(event, request, publisher).await,
+                led => led.map(drop),
+            },
             Some(progress) if progress.finished() => self.end_scan(request.id, publisher).await,
             Some(_) => self.check_progress(request.id, publisher).await,
         };
@@ -53,17 +56,20 @@ impl Scanner {
         self.defer_event(event, delay, format!("scan {} is running", request.id), publisher).await
     }
 
-    /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones.
-    async fn lead_scan(&self, request: &ScanRequest, publisher: &Publisher) -> Result<(), Failure> {
-        let Some(mut lease) = self.acquire_scan_lease().await? else { return Ok(()) };
+    /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones. False if
+    /// another request came first.
+    async fn lead_scan(&self, request: &ScanRequest, publisher: &Publisher) -> Result<bool, Failure> {
+        let Some(mut lease) = self.acquire_scan_lease().await? else { return Ok(false) };
         let led = self.start_or_resume_scan(&mut lease, request).await;
         // Release before publishing: the scanner that reads the last shard needs this lease to end the scan.
         self.release_lease(lease).await;
-        let Some(progress) = led? else { return Ok(()) };
+        let Some(progress) = led? else { return Ok(false) };
         if progress.finished() {
-            return self.end_scan(request.id, publisher).await;
+            self.end_scan(request.id, publisher).await?;
+        } else {
+            self.publish_unread_shards(&progress, publisher).await?;
         }
-        self.publish_unread_shards(&progress, publisher).await
+        Ok(true)
     }
 
     /// Starts or resumes a scan under the scan lease. `None` if another scan is running, or another process started

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::scanner::Scanner;
 use crate::triggers::trail::record_merge;
 
-/// The delay before a waiting request is retried. It is short, because many short scans may be waiting.
+/// The longest delay before a waiting request is retried. It is short, because many short scans may be waiting.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Executors count as idle when they have started no action for this long.
 const EXECUTOR_IDLE: Duration = Duration::from_secs(3);
@@ -49,7 +49,8 @@ impl Scanner {
             self.waiting.lock().heartbeats.insert(request.id, Instant::now());
         }
         let why = format!("an earlier scan of {} is not finished", self.parts.target);
-        self.defer_event(event, RETRY_DELAY, why, publisher).await
+        let delay = self.redelivery_delay(event.time.as_millisecond()).min(RETRY_DELAY);
+        self.defer_event(event, delay, why, publisher).await
     }
 
     /// Whether a timer's request should let the executors finish the last full scan. Its scan would propose the same

@@ -99,7 +99,8 @@ async fn held_lease_prevents_starting_and_reading() {
     let f = Fixture::new();
     reassign_lease(&f, SCAN_LEASE).await;
     assert_deferred(f.request_scan(Trigger::Cli).await);
-    assert_eq!(f.calls.take(), ["acquire scan"]);
+    // The request registers as waiting.
+    assert_eq!(f.calls.take(), ["acquire scan", "put progress"]);
 
     let f = Fixture::new();
     reassign_lease(&f, &shard_lease()).await;
