@@ -10,7 +10,7 @@ use trimtab_runtime::clock::Clock;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::internal::Stops;
 use trimtab_state::internal::scans::{Confirmation, TargetScans};
-use trimtab_state::internal::status::undone_work;
+use trimtab_state::internal::status::{Kind, undone_work};
 use trimtab_state::scans::Scans;
 use uuid::Uuid;
 
@@ -124,7 +124,9 @@ fn seconds_run(world: &World) -> u64 {
 pub(crate) async fn status(world: &World) -> Vec<String> {
     let (scans, now) = (Scans::new(world.store.clone()), world.lock().now_ms());
     let found = undone_work(TargetScans { scans: &scans, target: TARGET }, true, now).await;
-    found.expect("the in-memory store does not fail").into_iter().map(|problem| problem.message).collect()
+    // One topic is always unreadable, which must not excuse the work on the others.
+    let found = found.expect("the in-memory store does not fail").into_iter();
+    found.filter(|problem| problem.kind != Kind::ScanIncomplete).map(|problem| problem.message).collect()
 }
 
 /// Confirms the scans that `status` names, after a review during which other scans can end.

@@ -46,35 +46,35 @@ macro_rules! mutants {
 }
 
 mutants! {
-    ignores_changed_decision: [IgnoreDifference] breaks ActionIsDue, seed 0;
-    skips_revalidation: [SkipRevalidation] breaks ExecutorCheckPasses, seed 0;
-    skips_revalidation_and_check: [SkipRevalidation, SkipCheck] breaks ActionIsDue, seed 0;
-    records_intent_under_new_id: [UseRevalidatedId] breaks IntentHasOutcome, seed 28;
-    treats_read_error_as_absence: [ReadErrorIsAbsence] breaks AbsenceIsReal, seed 93;
-    acts_without_intent: [SkipIntent] breaks IntentBeforeAction, seed 0;
+    ignores_changed_decision: [IgnoreDifference] breaks ActionIsDue, seed 2;
+    skips_revalidation: [SkipRevalidation] breaks ExecutorCheckPasses, seed 2;
+    skips_revalidation_and_check: [SkipRevalidation, SkipCheck] breaks ActionIsDue, seed 60;
+    records_intent_under_new_id: [UseRevalidatedId] breaks IntentHasOutcome, seed 52;
+    treats_read_error_as_absence: [ReadErrorIsAbsence] breaks AbsenceIsReal, seed 9;
+    acts_without_intent: [SkipIntent] breaks IntentBeforeAction, seed 1;
     ignores_closed_gate: [IgnoreClosedGate] breaks UnreviewedStaysStopped, seed 0;
-    approves_unlisted_action: [ApproveUnlisted] breaks UnreviewedStaysStopped, seed 0;
-    skips_rescan: [SkipRescan] breaks ConfirmedActionRuns, seed 0;
-    renews_allowance: [RenewAllowance] breaks WithinAllowance, seed 0;
+    approves_unlisted_action: [ApproveUnlisted] breaks UnreviewedStaysStopped, seed 2;
+    skips_rescan: [SkipRescan] breaks ConfirmedActionRuns, seed 45;
+    renews_allowance: [RenewAllowance] breaks WithinAllowance, seed 41;
     hides_stopped_scans: [HideStoppedScans] breaks StatusIsTrue, seed 0;
-    accepts_forged_decision: [SkipSignature] breaks DecisionIsAuthentic, seed 21;
-    ignores_late_protection: [IgnoreStoredProtections] breaks ProtectionIsRespected, seed 14;
-    repeats_finished_action: [ForgetFinishedAction] breaks ActionRunsOnce, seed 24;
-    repeats_running_action: [ForgetRunningAction] breaks ActionRunsOnce, seed 24;
-    abandons_open_intent: [AbandonOpenIntent] breaks IntentHasOutcome, seed 42;
-    drops_early_decision: [DropEarlyDecision] breaks DueWorkIsDone, seed 1;
-    ignores_action_budget: [IgnoreBudget] breaks WithinMaxActs, seed 32;
-    ignores_byte_budget: [IgnoreBudget] breaks WithinMaxBytes, seed 36;
+    accepts_forged_decision: [SkipSignature] breaks DecisionIsAuthentic, seed 42;
+    ignores_late_protection: [IgnoreStoredProtections] breaks ProtectionIsRespected, seed 52;
+    repeats_finished_action: [ForgetFinishedAction] breaks ActionRunsOnce, seed 16;
+    repeats_running_action: [ForgetRunningAction] breaks ActionRunsOnce, seed 167;
+    abandons_open_intent: [AbandonOpenIntent] breaks IntentHasOutcome, seed 208;
+    drops_early_decision: [DropEarlyDecision] breaks DueWorkIsDone, seed 2;
+    ignores_action_budget: [IgnoreBudget] breaks WithinMaxActs, seed 14;
+    ignores_byte_budget: [IgnoreBudget] breaks WithinMaxBytes, seed 61;
 
     ignores_leader_fence: [IgnoreLeaderFence] breaks LeaderIsFenced, seed 28;
-    ignores_gate_fence: [IgnoreGateFence] breaks GateIsFenced, seed 383;
-    ignores_shard_error: [IgnoreShardError] breaks ScanIsComplete, seed 10;
-    merges_shard_twice: [MergeShardTwice] breaks ShardCountsOnce, seed 125;
+    ignores_gate_fence: [IgnoreGateFence] breaks GateIsFenced, seed 86;
+    ignores_shard_error: [IgnoreShardError] breaks ScanIsComplete, seed 9;
+    merges_shard_twice: [MergeShardTwice] breaks ShardCountsOnce, seed 14;
     finishes_scan_early: [FinishScanEarly] breaks ScanIsComplete, seed 0;
 
     trusts_zero_time_in_rules: [ZeroTimeInRules] breaks ScannerCheckPasses, seed 0;
-    trusts_zero_time_in_rules_and_check: [ZeroTimeInRules, ZeroTimeInCheck] breaks ActionIsDue, seed 0;
+    trusts_zero_time_in_rules_and_check: [ZeroTimeInRules, ZeroTimeInCheck] breaks ActionIsDue, seed 1;
     skips_grace_period: [SkipGracePeriod] breaks GracePeriodIsOver, seed 8;
-    ignores_subscriber_progress: [IgnoreProgress] breaks SubscriberIsStale, seed 64;
+    ignores_subscriber_progress: [IgnoreProgress] breaks SubscriberIsStale, seed 183;
     ignores_idle_time: [IgnoreIdleTime] breaks SubscriberIsStale, seed 19;
 }
