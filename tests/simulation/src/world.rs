@@ -305,7 +305,9 @@ impl State {
             self.record_fault(actor, label, Fault::Slow);
             return Some((Fault::Slow, Duration::from_secs(self.rng.u64(30..300))));
         }
-        if self.quiet || self.rng.u32(0..self.fault_profile.one_in) != 0 {
+        // Few runs have enough scans to delete any.
+        let is_rare = matches!(label, "delete gate" | "delete last" | "delete budget" | "delete tally");
+        if self.quiet || self.rng.u32(0..if is_rare { 4 } else { self.fault_profile.one_in }) != 0 {
             return None;
         }
         let all: u32 = self.fault_profile.weights.iter().sum();

@@ -57,8 +57,9 @@ fn check_invariants(seeds: Range<u64>) {
     println!("{count} seeds: {} of {points} fault points reached", fault_counts.len());
     assert!(
         count < 1_000 || fault_counts.len() * 10 >= points * 8,
-        "{} of {points} fault points were reached",
-        fault_counts.len()
+        "{} of {points} fault points were reached; no fault hit {:?}",
+        fault_counts.len(),
+        Vec::from_iter(call_counts.iter().filter(|call| fault_counts.iter().all(|(hit, _)| hit != *call)))
     );
 }
 

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::action_lists::LISTS;
 use super::gate::{EXCLUSIONS, gate_key};
-use super::recent::{RecentScan, ScanState, TargetScans};
+use super::recent::{RecentScan, RecentScans, ScanState, TargetScans};
 use super::record::{RECORDS, ScanKind, scope_key};
 use super::{BUCKET, Gate, LEADER_SILENCE_MS, decode};
 use crate::documents::Listing;
@@ -58,6 +58,7 @@ impl Retention<'_> {
         let [mut replaced, mut full, mut partial] = [100, 30, 30].map(Window::of);
         // The follower has yet to read the gates of up to 16 scans.
         let mut followed = Window { scans: 20, bytes: u64::MAX };
+        let settled = self.settled_fence(&recent).await?;
         let (mut deleted, mut unfinished) = (Vec::new(), Vec::new());
         for scan in recent.scans.iter().rev().filter(|scan| !scan.is_pinned()) {
             let window = match (scan.state, scan.kind) {
@@ -69,7 +70,11 @@ impl Retention<'_> {
             if window.admit(scan) || (scan.ended_ms..scan.keep_until_ms).contains(&self.now_ms) {
                 continue;
             }
-            if self.is_unfinished(scan, recheck).await? { unfinished.push(scan) } else { deleted.push(scan) }
+            if !(scan.is_outdated && scan.fence < settled) && self.is_unfinished(scan, recheck).await? {
+                unfinished.push(scan)
+            } else {
+                deleted.push(scan)
+            }
         }
         // Of several scans of a resource, the queue has the decision of the oldest.
         unfinished.sort_by_key(|scan| (std::cmp::Reverse(scan.runnable), scan.fence));
@@ -93,6 +98,18 @@ impl Retention<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The fencing token of a recent full scan whose decisions have all ended. It has done what earlier scans left.
+    async fn settled_fence(&self, recent: &RecentScans) -> Result<u64, Failure> {
+        let passed =
+            recent.scans.iter().rev().filter(|scan| (scan.kind, scan.state) == (ScanKind::Full, ScanState::Passed));
+        for scan in passed.take(2).filter(|scan| !scan.is_incomplete) {
+            if scan.runnable == 0 || self.of.scans.results(scan.id).await?.decisions >= scan.runnable {
+                return Ok(scan.fence);
+            }
+        }
+        Ok(0)
     }
 
     async fn is_unfinished(&self, scan: &RecentScan, recheck: bool) -> Result<bool, Failure> {

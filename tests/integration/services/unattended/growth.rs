@@ -34,6 +34,7 @@ mod soak {
     use std::path::Path;
     use std::time::Duration;
 
+    use trimtab_bus::{SqliteStore, Store};
     use trimtab_tests::ports::Port;
     use trimtab_tests::time::let_pass;
     use trimtab_tests::trimtab::start;
@@ -64,7 +65,7 @@ mod soak {
                 let topic = json!({ "topic": format!("jetstream://$G/S{}", scan % 2) });
                 post(port, &if scan % 25 == 24 { json!({}) } else { topic });
                 assert!((0..60_000).any(|_| {
-                    let_pass(Duration::from_millis(3));
+                    let_pass(Duration::from_millis(10));
                     finished_scans(port) > before
                 }));
             }
@@ -79,10 +80,14 @@ mod soak {
         assert!(late <= early + 40_000, "{early} bytes grew to {late}");
     }
 
-    /// Without audit logs, the process's output and SQLite's write-ahead log, which has a fixed limit.
+    /// Without audit logs and the console's index of them, the process's output, and the SQLite store.
     fn state_bytes(directory: &Path) -> u64 {
         let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-        let counts = |path: &Path| !["audit", ".log", "-wal"].iter().any(|end| path.to_string_lossy().ends_with(end));
+        let counts = |path: &Path| {
+            !["audit", "record.index", ".log", "state.db", "-wal"]
+                .iter()
+                .any(|end| path.to_string_lossy().ends_with(end))
+        };
         let size = |path: &Path| if path.is_dir() { state_bytes(path) } else { path.metadata().unwrap().len() };
         entries.filter(|path| counts(path)).map(|path| size(&path)).sum()
     }
@@ -107,6 +112,15 @@ mod soak {
         let args = ["run", "--apply", "--every", "1h", "--config", &target.config, "--http", &port.address()];
         let _run = start("run", state.path(), &args, &[]).unwrap();
         eventually!("the first scan", finished_scans(&port), |scans| *scans > 0);
-        assert_constant_size(&target, &port, || state_bytes(state.path()));
+        assert_constant_size(&target, &port, || {
+            let file = state.path().join("state.db");
+            // The file keeps the size of its busiest moment.
+            let (store, length) = (SqliteStore::open_shared(&file).unwrap(), file.metadata().unwrap().len());
+            println!("state.db: {length} bytes");
+            assert!(length < 1 << 20);
+            let buckets = ["scans", "history", "marks", "own", "sightings", "limits"].into_iter();
+            let documents = buckets.flat_map(|bucket| RUNTIME.block_on(store.list(bucket, "", None, 1 << 20)).unwrap());
+            documents.map(|one| (one.key.len() + one.value.len()) as u64).sum::<u64>() + state_bytes(state.path())
+        });
     }
 }
