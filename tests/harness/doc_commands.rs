@@ -93,12 +93,15 @@ pub enum Scenario {
     Console,
     /// A Kafka log directory and a nats-server.
     Recovery,
+    /// A stopped Kafka broker on a full disk.
+    KafkaDisk,
     /// Separate workers, with one nats-server as the bus and one as the target.
     Workers,
 }
 
 /// The scenario that runs each page with commands. The quick start runs by section: see [`quickstart`].
 pub const PAGES: &[(&str, Scenario)] = &[
+    ("docs/kafka-disk.md", Scenario::KafkaDisk),
     ("docs/jetstream.md", Scenario::JetStream),
     ("docs/bookkeeper.md", Scenario::Orphans),
     ("docs/disk.md", Scenario::Compaction),

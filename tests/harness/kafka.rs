@@ -28,7 +28,7 @@ mod unclean;
 mod zookeeper;
 
 pub use config::Role;
-pub use loader::{LoadOptions, LoadResult, Loader};
+pub use loader::{LoadOptions, LoadResult, LoadedLog, Loader};
 pub use node::{Builder, KafkaRig};
 pub use release::{Release, classpath};
 pub use unclean::{UncleanLogDir, unclean_log_dir};

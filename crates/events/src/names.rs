@@ -21,10 +21,12 @@ pub enum Naming {
     Hedwig,
     /// `jetstream://account/stream`.
     JetStream,
+    /// `kafka://topic/partition`.
+    Kafka,
 }
 
 impl Naming {
-    const ALL: [Naming; 3] = [Naming::Pulsar, Naming::Hedwig, Naming::JetStream];
+    const ALL: [Naming; 4] = [Naming::Pulsar, Naming::Hedwig, Naming::JetStream, Naming::Kafka];
 
     /// The prefix of canonical names.
     pub fn scheme(self) -> &'static str {
@@ -32,6 +34,7 @@ impl Naming {
             Naming::Pulsar => "persistent://",
             Naming::Hedwig => "hedwig://",
             Naming::JetStream => "jetstream://",
+            Naming::Kafka => "kafka://",
         }
     }
 
@@ -41,6 +44,7 @@ impl Naming {
             Naming::Pulsar => &["tenant", "namespace", "topic"],
             Naming::Hedwig => &["region", "topic"],
             Naming::JetStream => &["account", "stream"],
+            Naming::Kafka => &["topic", "partition"],
         }
     }
 
@@ -48,7 +52,7 @@ impl Naming {
     fn default_parent(self) -> Option<&'static str> {
         match self {
             Naming::Pulsar => Some("public/default"),
-            Naming::Hedwig => None,
+            Naming::Hedwig | Naming::Kafka => None,
             Naming::JetStream => Some("$G"),
         }
     }

@@ -104,4 +104,5 @@ pub struct PartitionChange<'a> {
     pub(crate) first_segment: i64,
     pub(crate) producers: usize,
     pub(crate) unflushed: usize,
+    pub(crate) warnings: Vec<String>,
 }

@@ -1,5 +1,7 @@
 //! Checks a log dir that has a clean-shutdown marker. The broker reads its checkpoints regardless of the marker.
 
+mod indexes;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -36,8 +38,13 @@ pub(crate) fn empty_unsafe_marker(dir: &Path, owner: Owner, dry_run: bool) -> Re
     Ok(Some(format!("{CLEAN_MARKER} held the broker epoch -1, which is unsafe; it {verb} emptied")))
 }
 
-/// Rewrites the unreadable checkpoints, or none if one repair is refused. The flushed segments are not verified.
-pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) -> Result<DirReport> {
+/// Rewrites the unreadable checkpoints, or none if one repair is refused, and then rebuilds faulty indexes.
+pub(crate) fn check(
+    open: &mut OpenDir,
+    settings: &Settings,
+    options: &Options,
+    control: &Control,
+) -> Result<DirReport> {
     if let Some(error) = open.unwritable.take() {
         return Err(error);
     }
@@ -71,6 +78,7 @@ pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) 
         }
         repairs.iter().try_for_each(|(directory, name, text)| replace(directory, name, text, open.owner))?;
     }
+    indexes::rebuild_indexes(open, settings, options.check, control, &mut report);
     Ok(report)
 }
 

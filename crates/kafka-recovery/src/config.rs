@@ -5,8 +5,11 @@
 //! broker's `server.properties`, the built-in default. This is the broker's own order, with each flag ahead of its
 //! level.
 
+mod retention;
+
 use std::collections::{BTreeMap, HashMap};
 
+pub(crate) use self::retention::{Retention, UnknownRetention};
 use crate::error::{Error, Result};
 use crate::metadata::ClusterSettings;
 use crate::properties::Properties;
@@ -47,13 +50,6 @@ pub(crate) enum Tiering {
     /// Off according to the metadata or the broker's settings.
     Off,
     Unknown,
-}
-
-/// The limits beyond which the broker deletes a topic's segments.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Retention {
-    pub(crate) ms: Option<i64>,
-    pub(crate) bytes: Option<u64>,
 }
 
 /// The settings from flags, broker properties and KRaft metadata.
@@ -114,6 +110,7 @@ impl Settings {
         let keys = TOPIC_KEYS.into_iter().chain(BROKER_KEYS.map(|key| (key, key))).chain(others);
         let needed: Vec<&str> = keys.filter(|(flag, _)| !self.defaults.contains_key(*flag)).map(|key| key.1).collect();
         settings.properties.resolve(&needed)?;
+        settings.resolve_retention();
         settings.topic("")?;
         Self { may_be_old_broker: true, ..settings.clone() }.producer_expiration_ms()?;
         Ok(settings)
@@ -205,30 +202,9 @@ impl Settings {
         )?))
     }
 
-    /// A topic's retention, or `None` if a part of it is unknown or the topic is tiered.
-    pub(crate) fn retention(&self, topic: &str) -> Option<Retention> {
-        if !self.cluster.as_ref()?.has_topic(topic) || self.tiering(topic) == Tiering::Enabled {
-            return None;
-        }
-        let value = |key, broker_key| self.topic_value(topic, key, broker_key);
-        // Kafka's defaults apply only if the broker's properties are known not to change them.
-        let default = |text: &'static str| self.properties.entries().next().map(|_| text);
-        let policy = value("cleanup.policy", "log.cleanup.policy").or(default("delete"))?;
-        if policy.contains("${") {
-            return None;
-        } else if !policy.contains("delete") {
-            return Some(Retention::default());
-        }
-        let times = [
-            (value("retention.ms", "log.retention.ms"), 1),
-            (self.properties.get("log.retention.minutes"), 60_000),
-            (self.properties.get("log.retention.hours"), 3_600_000),
-            (default("1"), WEEK_MS),
-        ];
-        let (time, unit) = times.into_iter().find_map(|(text, unit)| Some((text?, unit)))?;
-        let ms = time.trim().parse::<i64>().ok()?.saturating_mul(unit);
-        let bytes: i64 = value("retention.bytes", "log.retention.bytes").or(default("-1"))?.trim().parse().ok()?;
-        Some(Retention { ms: (ms >= 0).then_some(ms), bytes: u64::try_from(bytes).ok() })
+    /// The KRaft metadata, if it was read.
+    pub(crate) fn cluster(&self) -> Option<&ClusterSettings> {
+        self.cluster.as_ref()
     }
 }
 
@@ -274,18 +250,6 @@ mod tests {
         assert!(properties.positive("key").is_err());
         let _ = Properties::parse("\\");
         let _ = Properties::parse("=\n:\n \\");
-    }
-
-    #[test]
-    fn retention_is_unknown_without_the_brokers_defaults() {
-        let retention_ms = |properties: &str| {
-            let mut settings = Settings::new(Properties::parse(properties));
-            settings.cluster = Some(ClusterSettings::with_topic_setting("t", "retention.ms", "5"));
-            settings.retention("t").map(|retention| retention.ms)
-        };
-        assert_eq!(retention_ms(""), None);
-        assert_eq!(retention_ms("node.id=1"), Some(Some(5)));
-        assert_eq!(retention_ms("log.cleanup.policy=compact"), Some(None));
     }
 
     #[test]

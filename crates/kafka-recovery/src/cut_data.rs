@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::files::{remove, sync_dir};
+use crate::files::{TEMP_SUFFIX, nearest_existing, remove, rename, sync_dir};
 use crate::owner::{Owner, check_writable};
 use crate::reader::{BatchReader, Step};
 use crate::report::DirReport;
@@ -175,22 +175,13 @@ impl CutDataArchive {
     /// Copies the end of a log.
     pub(crate) fn keep_tail(&self, partition: &str, log: &Path, loss: &CutRange<'_>) -> Result<()> {
         let name = format!("{:020}.log.from-{}", loss.base, loss.bytes.start);
-        self.keep(partition, log, loss, "tail", &name, |source, target| copy(source, log, &loss.bytes, target))
+        self.keep(partition, log, loss, "tail", &name, false)
     }
 
     /// Moves a whole log out of its partition.
     pub(crate) fn keep_segment(&self, partition: &str, log: &Path, loss: &CutRange<'_>) -> Result<()> {
-        self.keep(partition, log, loss, "segment", &format!("{:020}.log", loss.base), |source, target| {
-            if !log.parent().is_some_and(|partition| self.can_move_from(partition)) {
-                return copy(source, log, &loss.bytes, target);
-            }
-            source.sync_all().map_err(Error::io("flush segment", log))?;
-            match std::fs::rename(log, target) {
-                // An old kernel does not reveal a bind mount.
-                Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(source, log, &loss.bytes, target),
-                other => other.map_err(Error::io("move to the cut data directory", log)),
-            }
-        })?;
+        let can_move = log.parent().is_some_and(|partition| self.can_move_from(partition));
+        self.keep(partition, log, loss, "segment", &format!("{:020}.log", loss.base), can_move)?;
         remove(log)
     }
 
@@ -214,7 +205,7 @@ impl CutDataArchive {
         state.list.as_ref().map_or(Ok(()), rewrite).map_err(Error::io("write the list of cut data", &self.list_path()))
     }
 
-    /// Lists a piece and stores it. If it cannot be stored, the entry is withdrawn.
+    /// Lists a piece and then gives it its name, so that a named piece is complete. After a failure, the entry is withdrawn.
     fn keep(
         &self,
         partition: &str,
@@ -222,7 +213,7 @@ impl CutDataArchive {
         loss: &CutRange<'_>,
         what: &'static str,
         name: &str,
-        store: impl FnOnce(&File, &Path) -> Result<()>,
+        can_move: bool,
     ) -> Result<()> {
         let mut state = self.state.lock();
         state.attempts += 1;
@@ -250,7 +241,18 @@ impl CutDataArchive {
             bytes: end - start,
             contents,
         };
-        match self.append_to_list(&mut state, &entry).and_then(|line| store(&source, &target).map(|()| line)) {
+        let temporary = self.root().join(format!("{}{TEMP_SUFFIX}", entry.file));
+        let copy = || copy(&source, log, &loss.bytes, &temporary);
+        if can_move { source.sync_all().map_err(Error::io("flush segment", log)) } else { copy() }?;
+        let store = || match can_move.then(|| std::fs::rename(log, &target)) {
+            None => rename(&temporary, &target),
+            // An old kernel does not reveal a bind mount.
+            Some(Err(error)) if error.kind() == ErrorKind::CrossesDevices => {
+                copy().and_then(|()| rename(&temporary, &target))
+            }
+            Some(other) => other.map_err(Error::io("move to the cut data directory", log)),
+        };
+        match self.append_to_list(&mut state, &entry).and_then(|line| store().map(|()| line)) {
             Ok(line) => {
                 state.pieces.push(Piece {
                     source: log.to_path_buf(),
@@ -262,6 +264,7 @@ impl CutDataArchive {
             }
             Err(error) => {
                 let _ = state.list.as_ref().map(|list| list.set_len(state.list_bytes()));
+                let _ = remove(&temporary);
                 Err(error)
             }
         }
@@ -358,8 +361,17 @@ pub(crate) fn earlier_cut_data(log_dir: &Path) -> Vec<PathBuf> {
     files.map(|entry| entry.path()).chain(sibling_dir(log_dir).filter(|dir| same_mount(dir, log_dir))).collect()
 }
 
-fn nearest_existing(path: &Path) -> &Path {
-    path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(path)
+/// The copies that a killed run left unfinished in those places. Their originals were not cut.
+pub(crate) fn unfinished_copies(log_dir: &Path) -> Vec<PathBuf> {
+    let (mut paths, mut copies) = (earlier_cut_data(log_dir), Vec::new());
+    while let Some(path) = paths.pop() {
+        if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            paths.extend(std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()));
+        } else if path.to_string_lossy().ends_with(TEMP_SUFFIX) {
+            copies.push(path);
+        }
+    }
+    copies
 }
 
 /// A bind mount shares its device with its parent, so the mount id is compared too where the kernel reports it.

@@ -55,6 +55,9 @@ pub struct LogDir {
     /// The log start offsets of the partitions that start after their first segment's base offset.
     pub(crate) log_starts: BTreeMap<TopicPartition, i64>,
     pub(crate) high_watermarks: BTreeMap<TopicPartition, i64>,
+    /// The offset up to which each partition has been compacted.
+    pub(crate) cleaner_offsets: BTreeMap<TopicPartition, i64>,
+    pub(crate) cluster_id: String,
     /// The unreadable checkpoints of the log dir, which `--repair-checkpoints` treats as empty.
     pub(crate) unreadable: Vec<&'static str>,
     /// False in ZooKeeper mode.
@@ -71,6 +74,15 @@ impl LogDir {
     /// # Errors
     /// If the directory cannot be read, or a broker would not start on it.
     pub fn open(path: &Path, repair: bool) -> Result<Self> {
+        Self::read(path, repair, false)
+    }
+
+    /// Like [`Self::open`] with `repair`, but a directory that is not a partition is only a warning.
+    pub(crate) fn inspect(path: &Path) -> Result<Self> {
+        Self::read(path, true, true)
+    }
+
+    fn read(path: &Path, repair: bool, allows_foreign: bool) -> Result<Self> {
         let mut subdirs = Vec::new();
         for entry in std::fs::read_dir(path).map_err(Error::io("list log dir", path))? {
             let at = entry.map_err(Error::io("list log dir", path))?.path();
@@ -82,23 +94,32 @@ impl LogDir {
         subdirs.sort();
         let meta = read_meta_properties(path, &subdirs)?;
         let directories = subdirs.iter().filter_map(|at| parse_partition_dir(at, at.file_name()?).transpose());
+        let (mut folders, mut warnings) = (Vec::new(), Vec::new());
+        for directory in directories {
+            match directory {
+                Err(error) if allows_foreign => warnings.push(error.to_string()),
+                other => folders.push(other?),
+            }
+        }
         let mut dir = Self {
             path: path.to_path_buf(),
             clean: metadata(&path.join(CLEAN_MARKER))?.is_some(),
             node_id: meta.get("node.id").or_else(|| meta.get("broker.id")).unwrap_or_default().trim().to_owned(),
-            folders: directories.collect::<Result<_>>()?,
+            folders,
+            cluster_id: meta.get("cluster.id").unwrap_or_default().trim().to_owned(),
+            cleaner_offsets: BTreeMap::new(),
             recovery_points: BTreeMap::new(),
             log_starts: BTreeMap::new(),
             high_watermarks: BTreeMap::new(),
             unreadable: Vec::new(),
             is_kraft: meta.get("version").map(str::trim) == Some("1"),
             has_directory_id: meta.get("directory.id").is_some(),
-            warnings: Vec::new(),
+            warnings,
         };
         dir.recovery_points = dir.offsets(RECOVERY_POINTS, repair)?;
         dir.log_starts = dir.offsets(LOG_STARTS, repair)?;
         dir.high_watermarks = dir.offsets(HIGH_WATERMARKS, repair)?;
-        dir.offsets(CLEANER_OFFSETS, repair)?;
+        dir.cleaner_offsets = dir.offsets(CLEANER_OFFSETS, repair)?;
         Ok(dir)
     }
 
@@ -137,6 +158,12 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     let real = std::fs::canonicalize(dir).map_err(Error::io("find log dir", dir))?;
     let node = properties.get("node.id").or_else(|| properties.get("broker.id")).unwrap_or_default();
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
+}
+
+/// Whether trimtab has created `path` next to a log dir. A shell pattern for log dirs also matches such directories.
+pub(crate) fn is_own_directory(path: &Path) -> bool {
+    path.extension().is_some_and(|suffix| suffix == "trimtab-cut" || suffix == "trimtab-images")
+        && !path.join(META_PROPERTIES).exists()
 }
 
 /// Fails if `directory`, which need not exist, is or is inside one of `log_dirs` or any other formatted log dir. A

@@ -1,64 +1,64 @@
-//! Reports what occupies a full log dir. It deletes nothing: a stray directory can be the last copy of a partition.
+//! Tells an operator whose recovery lacks space what occupies the log dir, and how to free it.
 
-use std::fs::{File, Metadata};
-use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::batch::be;
-use crate::config::{Retention, Settings};
+use crate::config::Settings;
 use crate::cut_data;
 use crate::discover::{FolderKind, LogDir};
-use crate::file_names::METADATA_DIR;
-use crate::files::allocated;
+use crate::disk::{Broker, Cause, Size, Usage, explain};
 use crate::space::format_size;
 
 /// Entries named in each line.
 const LARGEST: usize = 10;
 const NOTABLE_BYTES: u64 = 1 << 20;
-const TIME_ENTRY: u64 = 12;
+
+/// Why the space for a start is not enough.
+pub(crate) const NEEDS_MORE: &str = "a replica also needs room for all that it has missed, and the broker frees nothing \
+     in its first 90 s; `trimtab disk free --properties FILE` plans the removal of expired segments, or of more with a \
+     shorter retention";
 
 /// One line for each kind of data that an operator may be able to move or delete.
 pub(crate) fn describe(dir: &LogDir, settings: &Settings, now_ms: i64) -> Vec<String> {
-    let (mut stray, mut deleted, mut expired, mut unknown) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for directory in &dir.folders {
-        let path = dir.path.join(&directory.name);
-        let (list, bytes) = match directory.kind {
-            FolderKind::Stray => (&mut stray, disk_use(&path)),
-            FolderKind::Delete => (&mut deleted, disk_use(&path)),
-            FolderKind::Current | FolderKind::Future => {
-                match settings.retention(&directory.topic).and_then(|limits| past_retention(&path, limits, now_ms).ok())
-                {
-                    Some(bytes) => (&mut expired, bytes),
-                    None => (&mut unknown, disk_use(&path)),
-                }
-            }
-        };
-        list.push((bytes, directory.name.clone()));
-    }
-    let cut =
-        cut_data::earlier_cut_data(&dir.path).into_iter().map(|path| (disk_use(&path), path.display().to_string()));
-    let cut: Vec<_> = cut.collect();
-    let files = std::fs::read_dir(&dir.path).into_iter().flatten().flatten().map(|entry| entry.path());
-    let other = files.filter(|path| path.is_file() || path.ends_with(METADATA_DIR));
-    let other = other.map(|path| (disk_use(&path), path.display().to_string()));
-    let other = other.filter(|entry| entry.0 >= NOTABLE_BYTES && !cut.contains(entry)).collect();
+    let broker = Broker::of(vec![dir.clone()], settings.clone());
+    let entries = match explain(&broker, 0, now_ms) {
+        Ok(entries) => entries,
+        Err(error) => return vec![format!("disk use: unknown: {error}")],
+    };
+    let name = |path: &Path| path.strip_prefix(&dir.path).unwrap_or(path).display().to_string();
+    let list =
+        |bytes: &dyn Fn(&Usage<'_>) -> u64| entries.iter().map(|usage| (bytes(usage), name(&usage.path))).collect();
+    let cut_paths = cut_data::earlier_cut_data(&dir.path);
+    let cut = cut_paths.iter().map(|path| {
+        let mut size = Size::default();
+        let _ = size.add_tree(path);
+        (size.allocated, path.display().to_string())
+    });
+    let when = |applies: bool, bytes: u64| if applies { bytes } else { 0 };
+    let is_deleted = |usage: &Usage<'_>| usage.directory.is_some_and(|directory| directory.kind == FolderKind::Delete);
+    let other = |usage: &Usage<'_>| {
+        let bytes = usage.allocated(Cause::Unknown) + usage.allocated(Cause::MetadataLog);
+        when(usage.directory.is_none() && bytes >= NOTABLE_BYTES && !cut_paths.contains(&usage.path), bytes)
+    };
     let lines = [
-        ("stray directories, each of which can be the last copy of its partition", stray),
-        ("directories that the broker deletes after it starts", deleted),
-        ("segments past their topic's retention, which the broker deletes after it starts", expired),
+        ("partitions, largest first", list(&|usage| when(usage.is_in_service(), usage.log_bytes))),
+        (
+            "stray directories, each of which can be the last copy of its partition",
+            list(&|usage| usage.allocated(Cause::Stray)),
+        ),
+        (
+            "directories that the broker deletes after it starts",
+            list(&|usage| when(is_deleted(usage), usage.allocated(Cause::MovingOrDeleted))),
+        ),
+        ("segments past their topic's retention", list(&|usage| usage.allocated(Cause::Expired))),
         (
             "partitions whose retention is unknown (it needs the KRaft metadata and --properties, and no tiering)",
-            unknown,
+            list(&|usage| when(usage.is_in_service() && usage.retention.is_none(), usage.log_bytes)),
         ),
-        ("cut data that trimtab kept", cut),
-        ("large files that belong to no partition, and the KRaft metadata log, which must stay", other),
+        ("cut data that trimtab kept", cut.collect()),
+        ("large files that belong to no partition, and the KRaft metadata log, which must stay", list(&other)),
     ];
-    let lines: Vec<String> = lines.into_iter().filter_map(|(what, entries)| line(what, entries)).collect();
-    if lines.is_empty() {
-        return vec!["disk use: no stray directories, -delete directories or segments past their retention".to_owned()];
-    }
-    lines
+    let lines = lines.into_iter().filter_map(|(what, entries)| line(what, entries));
+    lines.chain([format!("next step: free more than recovery needs, because {NEEDS_MORE}")]).collect()
 }
 
 fn line(what: &str, mut entries: Vec<(u64, String)>) -> Option<String> {
@@ -71,49 +71,4 @@ fn line(what: &str, mut entries: Vec<(u64, String)>) -> Option<String> {
         names.push(format!("and {} more", entries.len() - LARGEST));
     }
     (total > 0).then(|| format!("disk use: {} in {what}: {}", format_size(total), names.join(", ")))
-}
-
-fn disk_use(path: &Path) -> u64 {
-    match path.symlink_metadata() {
-        Ok(metadata) if metadata.is_dir() => {
-            std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_use(&entry.path())).sum()
-        }
-        other => other.map_or(0, |metadata| allocated(&metadata)),
-    }
-}
-
-/// The size of the oldest segments that exceed a limit. The active segment does not count.
-fn past_retention(partition: &Path, limits: Retention, now_ms: i64) -> io::Result<u64> {
-    let mut segments: Vec<(PathBuf, Metadata)> = Vec::new();
-    for entry in std::fs::read_dir(partition)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|suffix| suffix == "log") {
-            let metadata = path.metadata()?;
-            segments.push((path, metadata));
-        }
-    }
-    segments.sort_by(|a, b| a.0.cmp(&b.0));
-    let size = |metadata: &Metadata| metadata.len().min(allocated(metadata));
-    let mut remaining: u64 = segments.iter().map(|segment| size(&segment.1)).sum();
-    segments.pop();
-    let mut expired = 0;
-    for (path, metadata) in &segments {
-        remaining -= size(metadata);
-        let newest_ms = last_timestamp(path).unwrap_or(metadata.mtime().saturating_mul(1000));
-        let too_old = limits.ms.is_some_and(|ms| now_ms.saturating_sub(newest_ms) > ms);
-        if !too_old && limits.bytes.is_none_or(|bytes| remaining < bytes) {
-            break;
-        }
-        expired += allocated(metadata);
-    }
-    Ok(expired)
-}
-
-/// The last entry of a rolled segment's time index holds its largest timestamp.
-fn last_timestamp(log: &Path) -> Option<i64> {
-    let index = File::open(log.with_extension("timeindex")).ok()?;
-    let last = (index.metadata().ok()?.len() / TIME_ENTRY).checked_sub(1)?;
-    let mut entry = [0; 8];
-    index.read_exact_at(&mut entry, last * TIME_ENTRY).ok()?;
-    Some(be!(i64, entry, 0)).filter(|timestamp| *timestamp > 0)
 }

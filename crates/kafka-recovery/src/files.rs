@@ -36,6 +36,15 @@ pub(crate) fn metadata(path: &Path) -> Result<Option<Metadata>> {
     }
 }
 
+pub(crate) fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(path)
+}
+
+/// The modification time in milliseconds since the Unix epoch.
+pub(crate) fn modified_ms(metadata: &Metadata) -> i64 {
+    metadata.mtime().saturating_mul(1000).saturating_add(metadata.mtime_nsec() / 1_000_000)
+}
+
 /// The bytes that a file occupies on disk, without its holes.
 pub(crate) fn allocated(metadata: &Metadata) -> u64 {
     metadata.blocks() * 512

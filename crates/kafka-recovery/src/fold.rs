@@ -3,17 +3,18 @@
 //! This runs the broker's log loading and recovery (Kafka 4.4) on an in-memory model of the directory. Truncations,
 //! indexes and snapshots change only the model, and the result is a [`PartitionChange`] that `repair` applies. The step
 //! numbers continue those in `plan`. Flushed segments are read only to replay producers whose snapshot is missing
-//! (unless that replay was prepared) and to rebuild the leader epochs.
+//! (unless that replay was prepared), and to rebuild the leader epochs or faulty indexes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::batch::be;
-use crate::change::{Content, Cut, FoldInput, PartitionChange, Removed, SegmentChange};
+use crate::change::{Content, Cut, FoldInput, PartitionChange, Removed, SegmentChange, Verified};
 use crate::checkpoint::Epochs;
 use crate::control::Control;
 use crate::epoch_repair::read_epochs;
 use crate::error::{Error, Result};
+use crate::index_check::IndexFault;
 use crate::plan::{PartitionPlan, PlannedIndex, PlannedSegment};
 use crate::producers::{Producers, read_snapshot, read_snapshot_image};
 use crate::replay::{OffsetIndex, TrustedSegment};
@@ -34,6 +35,14 @@ struct Segment<'a> {
     has_transaction_index: bool,
 }
 
+impl<'a> Segment<'a> {
+    fn replace_indexes(&mut self, report: &SegmentReport, spool: &'a dyn Spool) {
+        self.index = OffsetIndex::Built(report.offset_index.clone(), spool);
+        self.change.offset_index = Some(Content::Image(report.offset_index.clone(), spool));
+        self.change.time_index = Some(Content::Image(report.time_index.clone(), spool));
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Snapshot {
     OnDisk,
@@ -48,6 +57,7 @@ struct Fold<'a, 'p> {
     removed: Vec<Removed>,
     snapshots: BTreeMap<i64, Snapshot>,
     epochs: Epochs,
+    warnings: Vec<String>,
 }
 
 /// Computes the changes that a partition needs from its plan and its segment reports.
@@ -62,12 +72,15 @@ pub fn fold_partition<'a>(
 ) -> Result<PartitionChange<'a>> {
     let snapshots = plan.snapshots.keys().map(|offset| (*offset, Snapshot::OnDisk)).collect();
     let epochs = plan.epochs.clone().unwrap_or_default();
-    let mut fold = Fold { plan, input, control, segments: Vec::new(), removed: Vec::new(), snapshots, epochs };
+    let (segments, removed, warnings) = Default::default();
+    let mut fold = Fold { plan, input, control, segments, removed, snapshots, epochs, warnings };
     for planned in &plan.segments {
         let count = fold.segments.len();
         fold.segments.push(fold.model_segment(planned));
         if planned.early.is_some() {
             fold.recover_segment(count, count, true)?;
+        } else if let Some(fault) = planned.index_fault {
+            fold.rebuild_indexes(count, fault)?;
         }
     }
     if plan.epochs.is_none() {
@@ -77,7 +90,28 @@ pub fn fold_partition<'a>(
     fold.finish(unflushed)
 }
 
-impl<'a> Fold<'a, '_> {
+impl<'a, 'p> Fold<'a, 'p> {
+    fn report_of(&self, base: i64) -> Result<&'p Verified<'a>> {
+        let missing = || Error::setting(format!("segment {base}"), "the segment has no verification report");
+        self.input.verified.get(&base).ok_or_else(missing)
+    }
+
+    /// Replaces the faulty indexes of flushed segment `i`. A broker would keep them.
+    fn rebuild_indexes(&mut self, i: usize, fault: IndexFault) -> Result<()> {
+        let Verified { report, spool } = self.report_of(self.segments[i].base)?;
+        let segment = &mut self.segments[i];
+        if report.end == ScanEnd::Complete {
+            segment.replace_indexes(report, *spool);
+            self.warnings.push(fault.rebuilding(segment.base));
+        } else {
+            if fault == IndexFault::PaddedTimes {
+                segment.change.time_index = Some(Content::Empty);
+            }
+            self.warnings.push(fault.not_rebuilding(segment.base, report.valid_bytes));
+        }
+        Ok(())
+    }
+
     fn model_segment(&self, planned: &'a PlannedSegment) -> Segment<'a> {
         let index = match &planned.index {
             PlannedIndex::Missing | PlannedIndex::Zeros => OffsetIndex::Empty,
@@ -154,10 +188,8 @@ impl<'a> Fold<'a, '_> {
     /// cut.
     fn recover_segment(&mut self, i: usize, known: usize, early: bool) -> Result<u64> {
         let base = self.segments[i].base;
-        let Some(verified) = self.input.verified.get(&base) else {
-            return Err(Error::setting(format!("segment {base}"), "the segment has no verification report"));
-        };
-        let (report, spool) = (&verified.report, verified.spool);
+        let Verified { report, spool } = self.report_of(base)?;
+        let spool = *spool;
         let why = self.truncation_reason(i, report, early)?;
         let mut producers = Producers::default();
         self.rebuild_producers(&mut producers, known, self.plan.log_start, base)?;
@@ -179,9 +211,7 @@ impl<'a> Fold<'a, '_> {
         }
         segment.size = report.valid_bytes;
         segment.next_offset = Some(report.next_offset);
-        segment.index = OffsetIndex::Built(report.offset_index.clone(), spool);
-        segment.change.offset_index = Some(Content::Image(report.offset_index.clone(), spool));
-        segment.change.time_index = Some(Content::Image(report.time_index.clone(), spool));
+        segment.replace_indexes(report, spool);
         if segment.has_transaction_index || aborted.length > 0 {
             let keep = !emptied && aborted.length > 0;
             segment.change.transaction_index =
@@ -427,6 +457,7 @@ impl<'a> Fold<'a, '_> {
             first_segment,
             producers: producers.len(),
             unflushed,
+            warnings: self.warnings,
         })
     }
 

@@ -32,6 +32,7 @@ mod control;
 mod cut_data;
 mod dir_run;
 mod discover;
+mod disk;
 mod disk_usage;
 mod epoch_repair;
 mod error;
@@ -40,6 +41,8 @@ mod files;
 mod finish;
 mod flush;
 mod fold;
+mod index_check;
+mod index_file;
 #[doc(hidden)]
 pub mod internal;
 mod journal;

@@ -1,41 +1,52 @@
-//! Reads topic and broker settings from the KRaft metadata log of a stopped node.
+//! Reads topics, replicas and settings from a node's copy of the KRaft metadata log.
 //!
-//! It reads the newest snapshot (`OFFSET-EPOCH.checkpoint`), then the batches of all segments from OFFSET on. A
-//! record's value has the frame version 1, the record type and the record version as unsigned varints, then fields in
-//! Kafka's flexible encoding. The types used are 2 (`TopicRecord`), 9 (`RemoveTopicRecord`) and 4 (`ConfigRecord`). As
-//! in the broker, reading stops at the first torn or corrupt batch. The last batches may be uncommitted, which is
-//! acceptable for settings.
+//! It reads the newest snapshot (`OFFSET-EPOCH.checkpoint`), then the batches of the segments from OFFSET on. As in the
+//! broker, reading stops at the first torn or corrupt batch. The last batches may be uncommitted, which the files do not
+//! show. Anything that could hide a setting counts as damage, and then no topic's settings are known.
 
-use std::collections::HashMap;
+mod records;
+mod state_files;
+
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::batch::{Cursor, V2_HEADER};
-use crate::checkpoint::{Epochs, read_if_exists};
+pub(crate) use self::records::TopicId;
+use self::records::{Record, decode, next_value};
+pub(crate) use self::state_files::check_state_files;
+use crate::batch::{BatchHeader, Cursor, V2_HEADER};
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::file_names::EPOCHS_FILE;
+use crate::file_names::base_offset;
 use crate::reader::{BatchReader, Step};
 
 const BROKER_RESOURCE: i8 = 4;
 const TOPIC_RESOURCE: i8 = 2;
-/// Larger batches are skipped. Real metadata batches are far smaller.
+/// Real metadata batches have at most 8 MiB.
 const BATCH_LIMIT: u64 = 64 << 20;
 
-/// Settings by resource.
+/// The state that the metadata log describes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterSettings {
     node_id: String,
     settings: HashMap<(i8, String), HashMap<String, String>>,
-    topics: HashMap<[u8; 16], String>,
+    names: HashMap<TopicId, String>,
+    ids: HashMap<String, TopicId>,
+    /// The partitions that are assigned to this node.
+    replicas: HashSet<(TopicId, i32)>,
+    newest_ms: Option<i64>,
     damage: Option<String>,
 }
 
 impl ClusterSettings {
     #[cfg(test)]
     pub(crate) fn with_topic_setting(topic: &str, key: &str, value: &str) -> ClusterSettings {
-        let settings = [((TOPIC_RESOURCE, topic.to_owned()), [(key.to_owned(), value.to_owned())].into())].into();
-        ClusterSettings { settings, topics: [([0; 16], topic.to_owned())].into(), ..ClusterSettings::default() }
+        let mut cluster = Self::default();
+        cluster.apply(Record::Topic { name: topic.to_owned(), id: [0; 16] });
+        let (name, key, value) = (topic.to_owned(), key.to_owned(), Some(value.to_owned()));
+        cluster.apply(Record::Setting { resource: TOPIC_RESOURCE, name, key, value });
+        cluster
     }
 
     /// The setting of a topic.
@@ -45,7 +56,17 @@ impl ClusterSettings {
 
     /// Whether all settings of the topic are known.
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
-        self.damage.is_none() && self.topics.values().any(|name| name == topic)
+        self.damage.is_none() && self.ids.contains_key(topic)
+    }
+
+    /// The id of `topic`, if its partition is assigned to this node.
+    pub(crate) fn assigned_id(&self, topic: &str, partition: i32) -> Option<TopicId> {
+        self.ids.get(topic).copied().filter(|id| self.replicas.contains(&(*id, partition)))
+    }
+
+    /// When the last record was written. Later changes have not reached this node.
+    pub(crate) fn newest_ms(&self) -> Option<i64> {
+        self.newest_ms
     }
 
     /// A warning if the log is damaged by more than an unfinished last write.
@@ -62,23 +83,27 @@ impl ClusterSettings {
         self.settings.get(&(kind, name.to_owned()))?.get(key).map(String::as_str)
     }
 
-    /// Reads the metadata log. `node_id` selects the broker whose dynamic settings apply.
-    pub(crate) fn read(directory: &Path, node_id: &str) -> Result<Self> {
-        let mut out = Self { node_id: node_id.to_owned(), ..Self::default() };
+    /// Reads the metadata log. `node_id` selects the broker whose dynamic settings and replicas apply.
+    pub(crate) fn read(directory: &Path, node_id: &str, control: &Control) -> Result<Self> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(directory).map_err(Error::io("list", directory))? {
-            let entry = entry.map_err(Error::io("list", directory))?;
-            names.extend(entry.file_name().into_string().ok());
+            names.extend(entry.map_err(Error::io("list", directory))?.file_name().into_string().ok());
         }
         names.sort();
-        let snapshot = names.iter().rfind(|name| is_snapshot(name));
-        let start = snapshot.and_then(|name| name[..20].parse().ok()).unwrap_or(0);
-        let segments: Vec<&String> = names.iter().filter(|name| is_segment(name)).collect();
-        let files = snapshot.map(|name| (name, i64::MIN)).into_iter().chain(segments.iter().map(|name| (*name, start)));
-        for (name, from_offset) in files {
+        let snapshot = names.iter().rev().find_map(|name| Some((snapshot_offset(name)?, name)));
+        let start = snapshot.map_or(0, |(offset, _)| offset);
+        let segments: Vec<_> = names.iter().filter_map(|name| Some((base_offset(name, "log")?, name))).collect();
+        let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
+        let roles =
+            segments.iter().enumerate().skip(first).map(|(at, (base, name))| {
+                (*name, FileRole::Segment { base: *base, is_active: at + 1 == segments.len() })
+            });
+        let cluster = Self { node_id: node_id.to_owned(), ..Self::default() };
+        let mut log = LogReader { cluster, next_offset: start, transaction: None, control };
+        for (name, role) in snapshot.map(|(_, name)| (name, FileRole::Snapshot)).into_iter().chain(roles) {
             let path = directory.join(name);
-            if let Some((at, why)) = out.read_file(&path, from_offset, segments.last() == Some(&name))? {
-                out.damage = Some(format!(
+            if let Some((at, why)) = log.read_file(&path, role)? {
+                log.cluster.damage = Some(format!(
                     "{} is damaged at byte {at} ({why}) and was not changed. The broker drops the metadata \
                          after that point; without another controller it can then rename partitions to -stray. Back \
                          up the log dirs first",
@@ -87,150 +112,146 @@ impl ClusterSettings {
                 break;
             }
         }
-        Ok(out)
+        Ok(log.cluster)
     }
 
-    /// Returns the position and the kind of damage that ended the reading.
-    fn read_file(&mut self, path: &Path, from_offset: i64, is_active: bool) -> Result<Option<(u64, &'static str)>> {
-        let file = File::open(path).map_err(Error::io("open metadata", path))?;
-        let size = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
-        let control = Control::default();
-        let mut reader = BatchReader::new(&file, 0, size, true, &control);
-        loop {
-            let header = match reader.step().map_err(Error::io("read metadata", path))? {
-                Step::Batch(header) => header,
-                Step::End { torn } => {
-                    return Ok((torn && !is_active).then(|| (reader.position(), "an incomplete batch")));
-                }
-                Step::Corrupt(corruption) => return Ok(Some((reader.position(), corruption.text()))),
-            };
-            if header.is_control() || header.is_compressed() || header.size > BATCH_LIMIT {
-                continue;
+    fn apply(&mut self, record: Record) {
+        match record {
+            Record::Topic { name, id } => {
+                self.ids.insert(name.clone(), id);
+                self.names.insert(id, name);
             }
-            let mut bytes = vec![0; header.size as usize];
-            let at = reader.position() - header.size;
-            std::os::unix::fs::FileExt::read_exact_at(&file, &mut bytes, at)
-                .map_err(Error::io("read metadata", path))?;
-            let body = bytes.get(V2_HEADER as usize..).unwrap_or_default();
-            let mut cursor = Cursor { bytes: body, at: 0 };
-            for _ in 0..header.records {
-                let Some((delta, value)) = read_record(&mut cursor) else {
-                    break;
-                };
-                if header.base_offset.saturating_add(i64::from(delta)) >= from_offset {
-                    self.apply_record(value);
-                }
-            }
-        }
-    }
-
-    /// Applies one metadata record. A record that cannot be parsed, such as one of an unknown version, is skipped.
-    fn apply_record(&mut self, value: &[u8]) -> Option<()> {
-        let mut cursor = Cursor { bytes: value, at: 0 };
-        if cursor.uvarint()? != 1 {
-            return None;
-        }
-        let kind = cursor.uvarint()?;
-        cursor.uvarint()?;
-        match kind {
-            2 => {
-                let name = read_string(&mut cursor)??;
-                self.topics.insert(read_uuid(&mut cursor)?, name);
-            }
-            9 => {
-                if let Some(name) = self.topics.remove(&read_uuid(&mut cursor)?) {
+            Record::RemoveTopic { id } => {
+                if let Some(name) = self.names.remove(&id) {
+                    self.ids.remove(&name);
                     self.settings.remove(&(TOPIC_RESOURCE, name));
                 }
             }
-            4 => {
-                let resource = i8::from_be_bytes([*cursor.take(1)?.first()?]);
-                let name = read_string(&mut cursor)??;
-                let key = read_string(&mut cursor)??;
+            Record::Replicas { id, partition, brokers } => {
+                if self.node_id.parse().is_ok_and(|node| brokers.contains(&node)) {
+                    self.replicas.insert((id, partition));
+                } else {
+                    self.replicas.remove(&(id, partition));
+                }
+            }
+            Record::Setting { resource, name, key, value } => {
                 let settings = self.settings.entry((resource, name)).or_default();
-                match read_string(&mut cursor)? {
+                match value {
                     Some(value) => settings.insert(key, value),
                     None => settings.remove(&key),
                 };
             }
-            _ => {}
-        }
-        Some(())
-    }
-}
-
-/// Refuses a metadata directory on which a broker does not start.
-pub(crate) fn check_state_files(directory: &Path) -> Result<()> {
-    check_file(&directory.join(EPOCHS_FILE), |bytes| Epochs::parse(bytes).map(drop))?;
-    check_file(&directory.join("quorum-state"), |bytes| {
-        let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        serde_json::from_slice::<serde_json::Map<_, _>>(line).map(drop)
-    })
-}
-
-fn check_file<E: std::error::Error>(path: &Path, parse: fn(&[u8]) -> std::result::Result<(), E>) -> Result<()> {
-    let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the quorum";
-    read_if_exists(path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
-        Error::refused(path, format!("the file is unreadable ({why}), and a broker does not start on it"), hint)
-    })
-}
-
-fn is_segment(name: &str) -> bool {
-    name.len() == 24 && name.ends_with(".log") && name.as_bytes()[..20].iter().all(u8::is_ascii_digit)
-}
-
-/// 20 digits, a dash, 10 digits, `.checkpoint`.
-fn is_snapshot(name: &str) -> bool {
-    let digits = |part: Option<&str>, n| part.is_some_and(|p| p.len() == n && p.bytes().all(|b| b.is_ascii_digit()));
-    let Some(stem) = name.strip_suffix(".checkpoint") else {
-        return false;
-    };
-    let mut parts = stem.split('-');
-    digits(parts.next(), 20) && digits(parts.next(), 10) && parts.next().is_none()
-}
-
-fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<(i32, &'a [u8])> {
-    let length = usize::try_from(cursor.varint()?).ok()?;
-    let mut inner = Cursor { bytes: cursor.take(length)?, at: 0 };
-    inner.take(1)?;
-    inner.varlong()?;
-    let delta = inner.varint()?;
-    inner.nullable()?;
-    Some((delta, inner.nullable()?.unwrap_or_default()))
-}
-
-/// A compact nullable string: unsigned varint of its length + 1, 0 for null.
-fn read_string(cursor: &mut Cursor<'_>) -> Option<Option<String>> {
-    match cursor.uvarint()?.checked_sub(1) {
-        None => Some(None),
-        Some(n) => Some(Some(String::from_utf8_lossy(cursor.take(n as usize)?).into_owned())),
-    }
-}
-
-fn read_uuid(cursor: &mut Cursor<'_>) -> Option<[u8; 16]> {
-    cursor.take(16)?.try_into().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arbitrary_records_do_not_panic() {
-        let mut settings = ClusterSettings::default();
-        settings.apply_record(&[1, 4, 0, 2, 2, b't', 2, b'k', 2, b'v', 0]);
-        assert_eq!(settings.topic("t", "k"), Some("v"));
-        settings.apply_record(&[1, 4, 0, 2, 2, b't', 2, b'k', 0, 0]);
-        assert_eq!(settings.topic("t", "k"), None);
-        let mut state = 1_u64;
-        for _ in 0..50_000 {
-            let bytes: Vec<u8> = (0..state % 40)
-                .map(|i| {
-                    state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(i);
-                    (state >> 57) as u8 % 20
-                })
-                .collect();
-            state = state.wrapping_add(1);
-            settings.apply_record(&bytes);
+            Record::BeginTransaction | Record::EndTransaction | Record::AbortTransaction | Record::Other => {}
         }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileRole {
+    Snapshot,
+    Segment { base: i64, is_active: bool },
+}
+
+struct LogReader<'a> {
+    cluster: ClusterSettings,
+    /// Earlier records are in the snapshot, or have been read.
+    next_offset: i64,
+    /// The records of an open metadata transaction, which count only if it ends.
+    transaction: Option<Vec<Record>>,
+    control: &'a Control,
+}
+
+const MISSING_RECORDS: &str = "earlier records are missing";
+
+impl LogReader<'_> {
+    /// Returns the position and the kind of damage that ended the reading.
+    fn read_file(&mut self, path: &Path, role: FileRole) -> Result<Option<(u64, &'static str)>> {
+        if matches!(role, FileRole::Segment { base, .. } if base > self.next_offset) {
+            return Ok(Some((0, MISSING_RECORDS)));
+        }
+        let file = File::open(path).map_err(Error::io("open metadata", path))?;
+        let size = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
+        let read = |at: u64, length: u64| {
+            let mut bytes = vec![0; length.min(BATCH_LIMIT) as usize];
+            file.read_exact_at(&mut bytes, at).map(|()| bytes).map_err(Error::io("read metadata", path))
+        };
+        let mut reader = BatchReader::new(&file, 0, size, true, self.control);
+        // A snapshot starts and ends with a control batch.
+        let mut has_footer = false;
+        loop {
+            let at = reader.position();
+            let damage = match reader.step().map_err(Error::io("read metadata", path))? {
+                Step::Batch(header) => {
+                    has_footer = header.is_control() && at > 0;
+                    let bytes = reader.bytes_of(&header).map_err(Error::io("read metadata", path))?;
+                    match self.add_batch(&header, &bytes.map_or_else(|| read(at, header.size), Ok)?, role) {
+                        Ok(()) => continue,
+                        Err(why) => Some(why),
+                    }
+                }
+                Step::End { torn: false } => (role == FileRole::Snapshot && !has_footer).then_some("no footer"),
+                Step::End { torn: true } if matches!(role, FileRole::Segment { is_active: true, .. }) => {
+                    has_all_records(&read(at, size - at)?).then_some("a wrong length field")
+                }
+                Step::End { torn: true } => Some("an incomplete batch"),
+                Step::Corrupt(corruption) => Some(corruption.text()),
+            };
+            return Ok(damage.map(|why| (at, why)));
+        }
+    }
+
+    fn add_batch(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &[u8],
+        role: FileRole,
+    ) -> std::result::Result<(), &'static str> {
+        let from_offset = if role == FileRole::Snapshot { i64::MIN } else { self.next_offset };
+        if role != FileRole::Snapshot {
+            if header.base_offset > self.next_offset {
+                return Err(MISSING_RECORDS);
+            }
+            self.next_offset = self.next_offset.max(header.last_offset().saturating_add(1));
+        }
+        self.cluster.newest_ms = self.cluster.newest_ms.max(Some(header.max_timestamp));
+        if header.is_control() {
+            return Ok(());
+        }
+        let mut cursor = Cursor { bytes: bytes.get(V2_HEADER as usize..).unwrap_or_default(), at: 0 };
+        for _ in 0..header.records {
+            let record = next_value(&mut cursor).filter(|_| !header.is_compressed());
+            let record = record.and_then(|(delta, value)| Some((delta, decode(value)?)));
+            let (delta, record) = record.ok_or("a record that trimtab cannot read")?;
+            if header.base_offset.saturating_add(i64::from(delta)) >= from_offset {
+                self.add_record(record);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_record(&mut self, record: Record) {
+        match (record, &mut self.transaction) {
+            (Record::BeginTransaction, open) => *open = Some(Vec::new()),
+            (Record::AbortTransaction, open) => *open = None,
+            (Record::EndTransaction, open) => {
+                open.take().into_iter().flatten().for_each(|record| self.cluster.apply(record))
+            }
+            (record, Some(open)) => open.push(record),
+            (record, None) => self.cluster.apply(record),
+        }
+    }
+}
+
+/// Whether a batch that seems to be torn is complete. Its length field, which no checksum covers, then hides later ones.
+fn has_all_records(rest: &[u8]) -> bool {
+    let Some(header) = BatchHeader::parse(rest) else { return false };
+    let mut cursor = Cursor { bytes: rest.get(V2_HEADER as usize..).unwrap_or_default(), at: 0 };
+    (0..header.records).all(|_| next_value(&mut cursor).is_some())
+}
+
+/// The offset in a name of 20 digits, a dash, 10 digits and `.checkpoint`.
+fn snapshot_offset(name: &str) -> Option<i64> {
+    let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
+    let digits = |part: &str, n| part.len() == n && part.bytes().all(|byte| byte.is_ascii_digit());
+    (digits(offset, 20) && digits(epoch, 10)).then(|| offset.parse().ok())?
 }

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use crate::clean::empty_unsafe_marker;
 use crate::config::Settings;
+use crate::control::Control;
 use crate::cut_data::{self, CutPolicy};
-use crate::discover::{LogDir, check_outside_log_dirs};
+use crate::discover::{LogDir, check_outside_log_dirs, is_own_directory};
 use crate::error::{Error, Result};
 use crate::file_names::{META_PROPERTIES, METADATA_DIR};
 use crate::files::metadata;
@@ -33,6 +34,8 @@ pub(crate) struct Opened {
     pub(crate) dirs: Vec<OpenDir>,
     pub(crate) reports: Vec<DirReport>,
     pub(crate) settings: Settings,
+    /// Why the broker may not start on the metadata in this directory. The partitions are recovered regardless.
+    pub(crate) refused_metadata: Option<(PathBuf, Error)>,
 }
 
 /// Fails, before it writes anything, if the options cannot be used. Any other error affects only its own log dir.
@@ -43,7 +46,12 @@ pub(crate) fn open_all(options: &Options) -> Result<Opened> {
             check_outside_log_dirs("--cut-dir", &cut_data::dir_for_log_dir(directory, dir), &paths)
         })?;
     }
-    let mut opened = Opened { dirs: Vec::new(), reports: Vec::new(), settings: options.settings.resolved()? };
+    let mut opened = Opened {
+        dirs: Vec::new(),
+        reports: Vec::new(),
+        settings: options.settings.resolved()?,
+        refused_metadata: None,
+    };
     for path in &paths {
         let mut warnings = Vec::new();
         match open(path, options, &mut warnings) {
@@ -55,7 +63,7 @@ pub(crate) fn open_all(options: &Options) -> Result<Opened> {
     if !opened.dirs.is_empty() {
         opened.read_metadata(options, &paths);
     }
-    if !opened.dirs.iter().any(|open| open.dir.has_directory_id) {
+    if opened.is_before_3_7() {
         opened.settings.allow_for_old_broker();
     }
     Ok(opened)
@@ -72,7 +80,7 @@ fn distinct_log_dirs(options: &Options) -> Result<Vec<PathBuf>> {
             }
             other => other.unwrap_or_else(|_| dir.clone()),
         };
-        if seen.insert(real) {
+        if !is_own_directory(dir) && seen.insert(real) {
             out.push(dir.clone());
         }
     }
@@ -131,22 +139,24 @@ impl Opened {
         let Some(holder) = candidates.find(|dir| dir.join(METADATA_DIR).is_dir()) else { return };
         let directory = holder.join(METADATA_DIR);
         let node_id = self.dirs.iter().map(|open| open.dir.node_id.as_str()).find(|id| !id.is_empty());
-        let read = ClusterSettings::read(&directory, node_id.unwrap_or_default()).and_then(|cluster| {
-            if let Some(damage) = cluster.damage() {
-                self.warn(holder, damage.to_owned());
+        match ClusterSettings::read(&directory, node_id.unwrap_or_default(), &Control::default()) {
+            Ok(cluster) => {
+                cluster.damage().into_iter().for_each(|damage| self.warn(holder, damage.to_owned()));
+                self.settings.set_cluster(cluster);
+                match metadata::check_state_files(&directory, self.is_before_3_7()) {
+                    Ok(warning) => warning.into_iter().for_each(|warning| self.warn(holder, warning)),
+                    Err(error) => self.refused_metadata = Some((holder.clone(), error)),
+                }
             }
-            self.settings.set_cluster(cluster);
-            metadata::check_state_files(&directory)
-        });
-        if let Err(error) = read {
-            let dropped = self.dirs.extract_if(.., |open| is_same(&open.dir.path, holder));
-            let failed = DirReport::of_error(holder, &error, dropped.flat_map(|open| open.dir.warnings).collect());
-            match self.reports.iter_mut().find(|report| is_same(&report.path, holder)) {
-                Some(report) if report.state != DirState::Clean => report.errors.push(error.to_string()),
-                Some(report) => *report = failed,
-                None => self.reports.push(failed),
+            Err(error) => {
+                let dropped = self.dirs.extract_if(.., |open| is_same(&open.dir.path, holder));
+                add_error(&mut self.reports, holder, &error, dropped.flat_map(|open| open.dir.warnings).collect());
             }
         }
+    }
+
+    fn is_before_3_7(&self) -> bool {
+        !self.dirs.iter().any(|open| open.dir.has_directory_id)
     }
 
     /// Adds a warning to the log dir `path`, or to the first one if `path` is not among them.
@@ -158,6 +168,18 @@ impl Opened {
     }
 }
 
-fn is_same(a: &Path, b: &Path) -> bool {
+/// Adds an error to the report of `path`, which need not be a log dir.
+pub(crate) fn add_error(reports: &mut Vec<DirReport>, path: &Path, error: &Error, warnings: Vec<String>) {
+    let failed = DirReport::of_error(path, error, warnings);
+    let Some(report) = reports.iter_mut().find(|report| is_same(&report.path, path)) else {
+        return reports.push(failed);
+    };
+    if matches!(report.state, DirState::Clean | DirState::Recovered | DirState::WouldRecover) {
+        report.state = failed.state;
+    }
+    report.errors.extend(failed.errors);
+}
+
+pub(crate) fn is_same(a: &Path, b: &Path) -> bool {
     a == b || a.canonicalize().is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b))
 }

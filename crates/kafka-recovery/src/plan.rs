@@ -16,8 +16,9 @@ use crate::config::{Settings, Tiering, TopicSettings};
 use crate::control::Control;
 use crate::discover::{FolderKind, LogDir, PartitionFolder};
 use crate::error::{Error, Result};
-use crate::file_names::{EPOCHS_FILE, LOG_STARTS, METADATA_FILE};
+use crate::file_names::{EPOCHS_FILE, LOG_STARTS, METADATA_FILE, base_offset, segment_file};
 use crate::files::TEMP_SUFFIX;
+use crate::index_check::{IndexFault, check_files};
 use crate::producers::ABORTED_ENTRY;
 use crate::replay::{OffsetIndex, TrustedSegment};
 use crate::segment::SegmentJob;
@@ -54,6 +55,14 @@ pub(crate) struct PlannedSegment {
     pub(crate) early: Option<EarlyReason>,
     /// Whether the segment must be verified: it is recovered early, or is not entirely below the recovery point.
     pub(crate) verify: bool,
+    /// Set for a flushed segment that is read only to rebuild its indexes. It is never cut.
+    pub(crate) index_fault: Option<IndexFault>,
+}
+
+impl PlannedSegment {
+    pub(crate) fn needs_report(&self) -> bool {
+        self.verify || self.index_fault.is_some()
+    }
 }
 
 /// The recovery plan of one partition, before any segment is verified.
@@ -128,7 +137,7 @@ impl PartitionPlan {
     /// The segments to verify, in offset order.
     #[must_use]
     pub fn jobs(&self) -> Vec<SegmentJob> {
-        self.segments.iter().filter(|segment| segment.verify).map(|segment| self.job(segment)).collect()
+        self.segments.iter().filter(|segment| segment.needs_report()).map(|segment| self.job(segment)).collect()
     }
 
     fn job(&self, segment: &PlannedSegment) -> SegmentJob {
@@ -166,6 +175,20 @@ impl PartitionPlan {
         plan.load_epochs(input)?;
         plan.check_log_start(input)?;
         Ok(plan)
+    }
+
+    /// Marks the flushed segments whose indexes must be rebuilt.
+    pub(crate) fn check_flushed_indexes(&mut self, control: &Control) -> Result<()> {
+        for at in 0..self.segments.len() {
+            let PlannedSegment { base, ref index, verify: false, .. } = self.segments[at] else { continue };
+            let files = ["log", "index", "timeindex"]
+                .map(|suffix| self.path.join(self.current_name(&segment_file(base, suffix))));
+            self.segments[at].index_fault = match index {
+                PlannedIndex::Zeros => Some(IndexFault::PaddedOffsets),
+                _ => check_files(&files, base, control)?.fault(),
+            };
+        }
+        Ok(())
     }
 
     fn refuse(&self, name: &str, why: impl Into<String>, hint: &str) -> Error {
@@ -371,6 +394,7 @@ impl PartitionPlan {
             has_transaction_index,
             early,
             verify: false,
+            index_fault: None,
         })
     }
 
@@ -422,9 +446,7 @@ impl PartitionPlan {
     /// The offset in a name of exactly 20 digits and one suffix. A broker parses other spellings of the number too, but
     /// then opens or creates the 20-digit file instead.
     fn exact_number(&self, name: &str) -> Result<i64> {
-        let stem = name.rsplit_once('.').map_or(name, |parts| parts.0);
-        let digits = stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit());
-        digits.then(|| stem.parse().ok()).flatten().ok_or_else(|| self.invalid_name(name))
+        name.rsplit_once('.').and_then(|(_, suffix)| base_offset(name, suffix)).ok_or_else(|| self.invalid_name(name))
     }
 
     fn invalid_name(&self, name: &str) -> Error {

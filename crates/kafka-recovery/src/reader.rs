@@ -78,13 +78,19 @@ impl<'a> BatchReader<'a> {
     /// A reader over bytes `from..size`. With `verify_checksums` every batch's checksum is verified.
     pub(crate) fn new(file: &'a File, from: u64, size: u64, verify_checksums: bool, control: &'a Control) -> Self {
         let capacity = usize::try_from(size.saturating_sub(from)).unwrap_or(BUFFER_BYTES).min(BUFFER_BYTES);
+        let buffer = vec![0; capacity.max(V2_HEADER as usize)];
+        Self { verify_checksums, buffer, ..Self::of_headers(file, from, size, control) }
+    }
+
+    /// A reader that reads nothing but each batch's header, for a few batches.
+    pub(crate) fn of_headers(file: &'a File, from: u64, size: u64, control: &'a Control) -> Self {
         Self {
             file,
             control,
             size,
             position: from,
-            verify_checksums,
-            buffer: vec![0; capacity.max(V2_HEADER as usize)],
+            verify_checksums: false,
+            buffer: vec![0; V2_HEADER as usize],
             start: from,
             filled: 0,
             last_size: 0,

@@ -6,10 +6,11 @@ use std::path::Path;
 
 use crate::cut_data::CutDataArchive;
 use crate::error::{Error, Result};
+use crate::file_names::segment_file;
 use crate::files::{TEMP_SUFFIX, remove, rename, sync_dir};
 use crate::owner::Owner;
 use crate::plan::PartitionPlan;
-use crate::steps::{CommitMode, Data, Step, Steps, segment_file};
+use crate::steps::{CommitMode, Data, Step, Steps};
 
 /// The completed part of a repair, which is also valid after a failure.
 #[derive(Debug, Default)]

@@ -39,7 +39,7 @@ impl std::fmt::Debug for dyn Spool + '_ {
 
 impl OffsetIndex<'_> {
     /// The position that the index gives for `target`: 0 when it has no entry at or below it.
-    fn position(&self, base: i64, target: i64) -> Result<u64> {
+    pub(crate) fn position(&self, base: i64, target: i64) -> Result<u64> {
         match self {
             Self::Empty => Ok(0),
             Self::File(path) => search_file(path, base, target),

@@ -140,7 +140,7 @@ pub enum DirState {
     Recovered,
     /// A dry run found that the log dir can be recovered.
     WouldRecover,
-    /// The log dir or one of its partitions is refused. No marker was written.
+    /// The log dir or one of its partitions is refused. No marker was written, unless only the KRaft metadata is refused.
     Refused,
     /// An operation failed. No marker was written.
     Failed,

@@ -10,14 +10,14 @@ use rayon::prelude::*;
 
 use crate::config::Settings;
 use crate::control::{Control, Stop};
-use crate::cut_data::CutDataArchive;
+use crate::cut_data::{CutDataArchive, unfinished_copies};
 use crate::dir_run::{Counters, DirRun};
 use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::{Error, Result};
 use crate::file_names::EPOCHS_FILE;
 use crate::files::remove;
 use crate::journal::Journal;
-use crate::open::{OpenDir, Opened, open_all};
+use crate::open::{OpenDir, Opened, add_error, open_all};
 use crate::options::Options;
 use crate::owner::check_writable;
 use crate::plan::{PartitionPlan, PlanInput};
@@ -57,7 +57,7 @@ pub fn recover_with(
         .map_err(|error| Error::setting(format!("{threads} threads"), error.to_string()))?;
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now_ms = options.now_ms.unwrap_or(i64::try_from(clock).unwrap_or(i64::MAX));
-    let Opened { dirs, mut reports, settings } = open_all(options)?;
+    let Opened { dirs, mut reports, settings, refused_metadata } = open_all(options)?;
     let rules = RunSettings {
         now_ms,
         now_is_given: options.now_ms.is_some(),
@@ -73,7 +73,8 @@ pub fn recover_with(
         let (path, warnings) = (open.dir.path.clone(), open.dir.warnings.clone());
         let failed = |error| DirReport::of_error(&path, &error, warnings);
         if open.dir.clean {
-            reports.push(clean::check(&mut open, &settings, options).unwrap_or_else(failed));
+            let checked = pool.install(|| clean::check(&mut open, &settings, options, &Control::new(stop)));
+            reports.push(checked.unwrap_or_else(failed));
             locked.push(open);
             continue;
         }
@@ -85,6 +86,9 @@ pub fn recover_with(
     let recovery = Recovery { options, settings: &settings, rules: &rules, duplicates: &duplicates, verifier };
     reports.extend(run_with_progress(&runs, observer, || recovery.recover_dirs(&runs, &pool, threads)));
     drop((runs, locked));
+    if let Some((path, error)) = refused_metadata {
+        add_error(&mut reports, &path, &error, Vec::new());
+    }
     reports.sort_by(|a, b| a.path.cmp(&b.path));
     let duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok(finish::summarize_run(reports, options.check, threads, now_ms, duration_ms))
@@ -95,6 +99,13 @@ fn start_dir(mut open: OpenDir, name: &str, options: &Options, space: &Arc<Space
     match open.owner.check_reproducible(path) {
         Err(error) if options.check => drop(open.unwritable.get_or_insert(error)),
         other => other?,
+    }
+    for copy in unfinished_copies(path) {
+        space.add_free(space.disk(path)?, &copy);
+        if !options.check {
+            // Cut data can belong to another user, and is no reason to fail.
+            let _ = remove(&copy);
+        }
     }
     let (journal, resumable) = Journal::open(path, open.owner, space, options.check)?;
     Ok(DirRun {
@@ -204,8 +215,9 @@ impl Recovery<'_> {
             run.counters.segments_remembered.fetch_add(verified as u64, Ordering::Relaxed);
             return Ok(Planned::Done(Box::new(PartitionReport { resumed: true, ..entry.report.clone() })));
         }
-        let plan = PartitionPlan::make(&input, &run.control)?;
+        let mut plan = PartitionPlan::make(&input, &run.control)?;
         self.remove_leftovers(run, &plan)?;
+        plan.check_flushed_indexes(&run.control.uncounted())?;
         Ok(Planned::Task(Box::new(Task::new(run, self.rules, plan, inputs)?)))
     }
 
@@ -297,9 +309,7 @@ impl Recovery<'_> {
             report.warnings.extend(disk_usage::describe(run.dir(), self.settings, self.rules.now_ms));
         } else if let Some(left) = run.space.little_left(run.disk) {
             let (left, verb) = (format_size(left), if self.options.check { "would be" } else { "is" });
-            report
-                .warnings
-                .push(format!("only about {left} {verb} free after recovery; the broker will soon need more"));
+            report.warnings.push(format!("only about {left} {verb} free after recovery; {}", disk_usage::NEEDS_MORE));
         }
         // Otherwise the journal stays, so that the next run can resume.
         if !self.options.check && (report.state == DirState::Recovered || lacks_space) {

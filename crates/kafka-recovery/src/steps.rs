@@ -19,7 +19,7 @@ use std::path::Path;
 use crate::change::{Content, PartitionChange, SegmentChange};
 use crate::cut_data::{CutDataArchive, CutRange};
 use crate::error::{Error, Result};
-use crate::file_names::EPOCHS_FILE;
+use crate::file_names::{EPOCHS_FILE, segment_file};
 use crate::files::{allocated, freed_by_removing};
 use crate::owner::{Owner, check_writable};
 use crate::plan::{EarlyReason, PartitionPlan, PlannedIndex};
@@ -97,10 +97,6 @@ pub(crate) struct Steps<'a> {
     gone: HashSet<String>,
     /// Files created, less those deleted.
     added_files: i64,
-}
-
-pub(crate) fn segment_file(base: i64, suffix: &str) -> String {
-    format!("{base:020}.{suffix}")
 }
 
 impl<'a> Steps<'a> {

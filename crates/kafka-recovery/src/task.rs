@@ -139,7 +139,7 @@ fn expected_replays(plan: &PartitionPlan) -> Result<Vec<(i64, i64)>> {
     for segment in &plan.segments[begin..] {
         if segment.verify {
             end = i64::MIN;
-        } else if segment.base < first || end == i64::MIN {
+        } else if segment.index_fault.is_none() && (segment.base < first || end == i64::MIN) {
             out.push((segment.base, segment.base.max(end).max(plan.log_start)));
         }
     }
@@ -383,6 +383,7 @@ fn add_change_to_report(report: &mut PartitionReport, change: &PartitionChange<'
     report.segments = change.segments.len() + usize::from(change.fresh.is_some());
     report.unflushed_segments = change.unflushed;
     report.producers = change.producers;
+    report.warnings.extend_from_slice(&change.warnings);
     let cuts = change.segments.iter().filter_map(|segment| Some((segment.base, segment.cut.as_ref()?)));
     report.cuts = cuts
         // Trailing zeros are normal, unless they cost later segments.

@@ -7,6 +7,7 @@ use clap::Parser;
 use clap::builder::PossibleValuesParser;
 
 mod compare;
+mod disk;
 mod files;
 mod generate;
 mod programs;
@@ -27,11 +28,14 @@ const SHAPES: [(&str, Shape); 3] = [
 /// A single partition, where only the parallelism between segments can help.
 const SCALING: (&str, Shape) = ("scaling", Shape { partitions: 1, flushed: &[], unflushed: &[100_000_000; 24] });
 
+/// The report on a log dir and the plan to free it.
+const DISK: &str = "disk";
+
 /// Compares `trimtab recover` with Kafka's own log recovery
 #[derive(Debug, Parser)]
 struct Args {
     /// Cases to run [default: all, unless --data is given]
-    #[arg(value_parser = PossibleValuesParser::new(SHAPES.iter().chain([&SCALING]).map(|case| case.0)))]
+    #[arg(value_parser = PossibleValuesParser::new(SHAPES.iter().chain([&SCALING]).map(|case| case.0).chain([DISK])))]
     cases: Vec<String>,
     /// The trimtab executable [default: release/trimtab in this program's target directory]
     #[arg(long, value_name = "PATH")]
@@ -78,6 +82,9 @@ fn main() -> Result<()> {
         let source = scratch.new_dir()?;
         generate(&SCALING.1, &source)?;
         scaling::run(&trimtab, &scratch, &source, args.rounds)?;
+    }
+    if is_selected(DISK) {
+        disk::run(&trimtab.binary, &scratch, args.rounds)?;
     }
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Kafka's own log loader, without a broker: the reference for recovered log dirs.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use super::Release;
@@ -32,6 +33,19 @@ pub enum LoadResult {
     Not(String),
 }
 
+/// What a consumer could read from a log.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct LoadedLog {
+    /// The log start offset.
+    pub start: i64,
+    /// The log end offset.
+    pub end: i64,
+    /// The last offset and the checksum of each batch.
+    pub batches: Vec<(i64, i64)>,
+    /// The last offset, the producer and the first readable offset of each aborted transaction.
+    pub aborted: Vec<(i64, i64, i64)>,
+}
+
 /// The inputs of a load.
 #[derive(Clone, Debug)]
 pub struct LoadOptions<'a> {
@@ -57,7 +71,20 @@ impl Loader {
 
     /// Loads log dirs and closes them as a clean shutdown does.
     pub fn load(&self, options: &LoadOptions<'_>) -> Result<LoadResult> {
-        let mut command = format!("load threads={} now={}", options.threads, options.now_ms);
+        self.run(options, "")
+    }
+
+    /// Like [`Self::load`], and returns the logs by directory name. With `retain`, Kafka first applies its retention.
+    pub fn read_logs(&self, options: &LoadOptions<'_>, retain: bool) -> Result<BTreeMap<String, LoadedLog>> {
+        let file = tempfile::NamedTempFile::new()?;
+        match self.run(options, &format!(" retain={retain} describe={}", file.path().display()))? {
+            LoadResult::Well { .. } => Ok(serde_json::from_slice(&std::fs::read(file.path())?)?),
+            LoadResult::Not(why) => bail!("a broker would not start: {why}"),
+        }
+    }
+
+    fn run(&self, options: &LoadOptions<'_>, more: &str) -> Result<LoadResult> {
+        let mut command = format!("load threads={} now={}{more}", options.threads, options.now_ms);
         for dir in &options.dirs {
             command += &format!(" dir={}", dir.display());
         }

@@ -192,6 +192,11 @@ impl KafkaRig {
         self.process.as_ref().map(Process::pid)
     }
 
+    /// The address for clients.
+    pub fn address(&self) -> String {
+        self.ports.0.address()
+    }
+
     /// The address of the controller listener.
     pub fn controller_address(&self) -> String {
         self.ports.1.address()

@@ -10,7 +10,7 @@ const GLOB_SYNTAX: [char; 8] = ['*', '?', '[', ']', '{', '}', ',', '\\'];
 const SUBSCRIPTION_KEYS: [&str; 3] = ["?subscription=", "?consumer=", "?subscriber="];
 const LEDGER: &str = "ledger/";
 const EXAMPLES: &str = "acme/orders, persistent://acme/orders/paid?subscription=billing, 'jetstream://$G/ORDERS', \
-                        hedwig://region/topic or ledger/42";
+                        hedwig://region/topic, kafka://topic or ledger/42";
 
 /// A malformed resource name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +74,12 @@ impl Pattern {
         }
         if pattern.subscription() == Some("") {
             return Err(NameError::new(text, "the subscription is empty"));
+        }
+        if pattern.naming == Some(Naming::Kafka) && !pattern.can_name_kafka_partitions() {
+            return Err(NameError::new(
+                text,
+                "a Kafka name is a topic, optionally followed by / and a partition number",
+            ));
         }
         // A full name copied from a plan is valid even if it is not a valid glob.
         if pattern.naming.is_none() {
@@ -174,6 +180,15 @@ impl Pattern {
         let ids = self.path.strip_prefix(LEDGER).filter(|_| self.naming.is_none()).unwrap_or_default();
         ids.contains(|c: char| c.is_ascii_digit())
             && ids.chars().all(|c| c.is_ascii_digit() || c == '-' || GLOB_SYNTAX.contains(&c))
+    }
+
+    fn can_name_kafka_partitions(&self) -> bool {
+        let (topic, partition) = self.path.split_once('/').unwrap_or((&self.path, ""));
+        let is_syntax = |c: char| GLOB_SYNTAX.contains(&c) || "-!".contains(c);
+        self.subscription.is_none()
+            && topic.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c) || is_syntax(c))
+            && partition.chars().all(|c| c.is_ascii_digit() || is_syntax(c))
+            && Glob::new(&self.path).is_ok()
     }
 
     /// Whether two patterns are spellings of the same name.

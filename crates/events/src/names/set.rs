@@ -121,6 +121,10 @@ mod tests {
             ("$G/A#B", "jetstream://$G/A%23B", "jetstream://$G/A"),
             ("shop/*", "jetstream://AKEY/ORDERS", "jetstream://BKEY/ORDERS"),
             ("hedwig://east", "hedwig://east/mail", "hedwig://west/mail"),
+            ("kafka://orders", "kafka://orders/3", "kafka://orders2/3"),
+            ("kafka://orders/3", "kafka://orders/3", "kafka://orders/30"),
+            ("kafka://acme", "kafka://acme/0", "persistent://acme/a/t"),
+            ("orders.*", "kafka://orders.eu/0", "kafka://mail/0"),
             ("ledger/42", "ledger/42", "ledger/421"),
         ] {
             assert!(covers(text, covered, None) && covers(text, covered, Some("s")), "{text}");
@@ -157,6 +161,9 @@ mod tests {
             "a/b/c?subscription=",
             "ledger/abc",
             "$G/a/b/c",
+            "kafka://cluster/orders",
+            "kafka://host:9092",
+            "kafka://orders?consumer=app",
         ];
         for text in schemes.into_iter().chain(paths) {
             assert!(Pattern::parse_strict(text).is_err(), "{text}");

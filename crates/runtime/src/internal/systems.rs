@@ -85,11 +85,23 @@ pub const JETSTREAM: &Profile = &Profile {
     group: "Account/stream",
 };
 
+/// The log directories of a Kafka broker. No configuration section or worker has this system.
+pub const KAFKA: &Profile = &Profile {
+    name: "kafka",
+    title: "Kafka",
+    naming: Some(Naming::Kafka),
+    example_address: "",
+    log: "topic",
+    shard: "partition",
+    group: "Topic",
+    ..*JETSTREAM
+};
+
 impl Profile {
     /// The system that the scheme of a resource name shows.
     pub fn of_subject(subject: &str) -> Option<&'static Profile> {
         let naming = Naming::split(subject.trim()).0;
-        [PULSAR, HEDWIG, JETSTREAM].into_iter().find(|system| system.naming == naming)
+        [PULSAR, HEDWIG, JETSTREAM, KAFKA].into_iter().find(|system| system.naming == naming)
     }
 
     /// Whether a resource name can belong to this system.

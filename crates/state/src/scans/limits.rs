@@ -4,7 +4,7 @@ use trimtab_bus::internal::signed;
 use trimtab_events::internal::shares::ResourceShares;
 use trimtab_events::internal::v1::ScanStop;
 use trimtab_events::{Proposed, ScanReport};
-use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, PULSAR, Profile, Storage};
+use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, KAFKA, PULSAR, Profile, Storage};
 use trimtab_runtime::values::show_bytes;
 
 use crate::caps::Caps;
@@ -197,7 +197,7 @@ impl Nouns {
     /// A report does not name its system, so this goes by the default target names. A renamed target gets nouns that
     /// fit every system.
     fn of(report: &ScanReport) -> Nouns {
-        let system = [PULSAR, HEDWIG, JETSTREAM].into_iter().find(|system| system.name == report.target);
+        let system = [PULSAR, HEDWIG, JETSTREAM, KAFKA].into_iter().find(|system| system.name == report.target);
         let (logs, resources) = match system {
             _ if report.survey.is_some() => ("topics".to_owned(), "ledgers".to_owned()),
             Some(Profile { storage: Storage::Ledgers, log, .. }) => (format!("{log}s"), format!("user {log}s")),

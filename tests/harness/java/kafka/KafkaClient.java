@@ -15,7 +15,8 @@ import org.apache.kafka.common.serialization.*;
  * address. Producers and open transactions live as long as the process, even while the broker is down.
  *
  *   create NAME PARTITIONS [key=value]...        creates a topic; the key "replicas" lists the brokers of every partition
- *   produce NAME PARTITION COUNT                 sends records with acks=all and waits for each acknowledgement
+ *   produce NAME PARTITION COUNT [SHIFT_MS]      sends records with acks=all and waits for each acknowledgement;
+ *                                                SHIFT_MS is added to their timestamps
  *   fill NAME PARTITIONS KIND BYTES RECORD BATCH SEED
  *       KIND: none gzip snappy lz4 zstd (compression), idempotent, keyed (few keys, some tombstones), headers, disorder (timestamps)
  *   transactions NAME PARTITIONS BYTES RECORD BATCH SEED OPEN
@@ -52,7 +53,7 @@ public class KafkaClient {
             case "abort": named(w[1]).abortTransaction(); return "";
             case "stream": return stream(w[1], Integer.parseInt(w[2]), Long.parseLong(w[3]));
             case "read": return read(w[1], w[2]);
-            case "produce": return produce(partition(w), Integer.parseInt(w[3]));
+            case "produce": return produce(partition(w), Integer.parseInt(w[3]), w.length > 4 ? Long.parseLong(w[4]) : 0);
             case "describe": return describe(partition(w));
             case "earliest": return earliest(partition(w));
             case "delete-records": return deleteRecords(partition(w), Long.parseLong(w[3]));
@@ -114,12 +115,12 @@ public class KafkaClient {
         }
     }
 
-    static String produce(TopicPartition p, int count) throws Exception {
+    static String produce(TopicPartition p, int count, long shiftMs) throws Exception {
         Random random = new Random(count);
         try (var producer = producer("none", true, null, 4096)) {
             List<Future<RecordMetadata>> sent = new ArrayList<>();
             for (int i = 0; i < count; i++) {
-                sent.add(producer.send(new ProducerRecord<>(p.topic(), p.partition(), null, payload(random, 400, false))));
+                sent.add(producer.send(new ProducerRecord<>(p.topic(), p.partition(), System.currentTimeMillis() + shiftMs, null, payload(random, 400, false))));
                 // A new leader could reject the first batch and accept the second, which leaves the first out of sequence.
                 if (i == 0) producer.flush();
             }

@@ -1,10 +1,13 @@
 import java.io.*;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.*;
 import java.util.concurrent.CountDownLatch;
 import org.apache.kafka.common.utils.Time;
 import org.apache.kafka.server.util.KafkaScheduler;
+import org.apache.kafka.storage.internals.checkpoint.OffsetCheckpointFile;
 import org.apache.kafka.storage.internals.log.*;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
@@ -13,6 +16,10 @@ import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
  * as a clean shutdown would. It reads one command per line:
  *
  *   load dir=PATH [dir=PATH]... threads=N now=MS [close=false] [default=key:value]... [topic=NAME:key:value]...
+ *        [retain=true] [describe=FILE]
+ *
+ * With retain, it also runs one retention check at the stored high watermarks. FILE gets one JSON document with the
+ * offsets, batches and aborted transactions that a consumer could read from each log.
  *
  * and answers "ok loaded ms=N cpu=N epoch=N", "ok failed TEXT" when a broker would not have started, or "ok offline ..." when
  * a dir was taken offline. The epoch is the one a broker would report to the controller; -1 means an unclean shutdown.
@@ -38,13 +45,43 @@ public class KafkaLoader {
         });
     }
 
+    /** What a broker does when it creates the replica, and what its retention task or its cleaner then does. */
+    static void applyRetention(UnifiedLog log, LogDirFailureChannel failures) throws IOException {
+        var stored = new OffsetCheckpointFile(new File(log.parentDir(), "replication-offset-checkpoint"), failures).read();
+        log.updateHighWatermark(stored.getOrDefault(log.topicPartition(), 0L));
+        log.deleteOldSegments();
+    }
+
+    static void describe(Collection<UnifiedLog> logs, String file) throws IOException {
+        StringJoiner all = new StringJoiner(",\n", "{", "}");
+        for (UnifiedLog log : logs) {
+            long start = log.logStartOffset(), end = log.logEndOffset();
+            List<List<Long>> batches = new ArrayList<>(), aborted = new ArrayList<>();
+            for (LogSegment segment : log.logSegments()) {
+                long bytes = 0;
+                for (var batch : segment.log().batches()) {
+                    batch.ensureValid();
+                    bytes += batch.sizeInBytes();
+                    if (batch.lastOffset() >= start) batches.add(List.of(batch.lastOffset(), batch.checksum()));
+                }
+                if (bytes != segment.size()) throw new IOException("a consumer cannot read to the end of " + segment);
+            }
+            for (var txn : log.collectAbortedTransactions(start, end)) {
+                aborted.add(List.of(txn.lastOffset(), txn.producerId(), Math.max(start, txn.firstOffset())));
+            }
+            all.add("\"%s\": {\"start\": %d, \"end\": %d, \"batches\": %s, \"aborted\": %s}".formatted(log.name(), start, end, batches, aborted));
+        }
+        Files.writeString(Path.of(file), all.toString());
+    }
+
     static String load(String[] words) throws Exception {
         List<File> dirs = new ArrayList<>();
         Map<String, Object> defaults = new HashMap<>();
         Map<String, Properties> topics = new HashMap<>();
         int threads = 1;
         long now = System.currentTimeMillis();
-        boolean close = true;
+        boolean close = true, retain = false;
+        String description = null;
         for (String word : words) {
             int eq = word.indexOf('=');
             String key = eq < 0 ? word : word.substring(0, eq), value = word.substring(eq + 1);
@@ -54,6 +91,8 @@ public class KafkaLoader {
                 case "threads" -> threads = Integer.parseInt(value);
                 case "now" -> now = Long.parseLong(value);
                 case "close" -> close = Boolean.parseBoolean(value);
+                case "retain" -> retain = Boolean.parseBoolean(value);
+                case "describe" -> description = value;
                 case "default" -> defaults.put(value.split(":")[0], value.split(":")[1]);
                 case "topic" -> topics.computeIfAbsent(value.split(":")[0], x -> new Properties()).put(value.split(":")[1], value.split(":")[2]);
                 default -> throw new IllegalArgumentException(word);
@@ -80,6 +119,8 @@ public class KafkaLoader {
         }
         wall = System.nanoTime() - wall;
         cpu = system.getProcessCpuTime() - cpu;
+        if (retain) for (UnifiedLog log : manager.allLogs()) applyRetention(log, failures);
+        if (description != null) describe(manager.allLogs(), description);
         // This single-threaded scheduler writes the leader epochs, so our task runs after those writes.
         CountDownLatch written = new CountDownLatch(1);
         scheduler.scheduleOnce("behind the leader epochs", written::countDown);

@@ -78,6 +78,7 @@ fn log_dir_lock_excludes_both_trimtab_and_the_broker(mut rig: KafkaRig) {
         let pid = rig.pid().unwrap().to_string();
         assert!(report.errors[0].contains(&format!("process {pid}")), "{:?}", report.errors);
     }
+    super::retention::report::running_broker_is_explained_but_not_freed(&rig);
     rig.kill9().unwrap();
     // A broker exits if another process holds the lock.
     let lock = fs::File::options().write(true).open(rig.log_dir().join(".lock")).unwrap();

@@ -48,7 +48,7 @@ impl Dir {
     }
 
     /// Sets or removes the plain partition's line in a checkpoint.
-    fn set_checkpoint_line(&self, name: &str, offset: Option<i64>) {
+    pub fn set_checkpoint_line(&self, name: &str, offset: Option<i64>) {
         let (topic, number) = self.plain.rsplit_once('-').unwrap();
         let start = format!("{topic} {number} ");
         let text = fs::read_to_string(self.top(name)).unwrap_or_default();

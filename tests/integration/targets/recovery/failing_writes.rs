@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
 use trimtab_tests::trimtab::CommandOutput;
@@ -41,7 +42,11 @@ fn load(loader: &Loader, top: &Path, case: &str) -> Option<u64> {
 }
 
 fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> CommandOutput {
-    let mut command = recover_command(&[&top.join("a"), &top.join("b")], &["--threads", "1"]);
+    run_failing(recover_command(&[&top.join("a"), &top.join("b")], &["--threads", "1"]), top, preload, with, at)
+}
+
+/// Runs `command`, and fails its write number `at` below `top`.
+pub(super) fn run_failing(mut command: Command, top: &Path, preload: &Path, with: &str, at: u32) -> CommandOutput {
     command.env("LD_PRELOAD", preload).env("FAIL_BELOW", top).env("FAIL_WITH", with).env("FAIL_AT", at.to_string());
     trimtab_tests::trimtab::spawn_command(command).wait()
 }
@@ -61,17 +66,20 @@ fn is_additional_empty_snapshot(dir: &Path, difference: &str) -> bool {
 }
 
 /// A call that changes a file.
-struct Write {
+pub(super) struct Write {
     /// Its position in an undisturbed recovery, from 1.
-    number: u32,
-    call: String,
+    pub(super) number: u32,
+    pub(super) call: String,
     /// The file's name without digits, such as `.timeindex`.
-    file: String,
+    pub(super) file: String,
 }
 
 /// Recovers `top` without a failure, and lists the writes.
 fn list_writes(top: &Path, preload: &Path) -> Vec<Write> {
-    let ended = recover_failing(top, preload, "list", 0).exits(0);
+    parse_writes(&recover_failing(top, preload, "list", 0).exits(0))
+}
+
+pub(super) fn parse_writes(ended: &CommandOutput) -> Vec<Write> {
     let calls = ended.err.lines().filter_map(|line| line.strip_prefix("call: ")?.split_once(' '));
     let write = |((call, path), number): ((&str, &str), u32)| {
         let file = path.rsplit('/').next().unwrap().replace(char::is_numeric, "");
@@ -83,7 +91,7 @@ fn list_writes(top: &Path, preload: &Path) -> Vec<Write> {
 const FAILURES: [&str; 3] = ["error", "full", "kill"];
 
 /// Selects the failures to inject and the numbers of their writes.
-type Selection = fn(&[Write]) -> Vec<(&'static str, u32)>;
+pub(super) type Selection = fn(&[Write]) -> Vec<(&'static str, u32)>;
 
 /// Every failure of each kind of call, and one failure of that call on each other kind of file.
 fn each_kind_once(writes: &[Write]) -> Vec<(&'static str, u32)> {
@@ -99,7 +107,7 @@ fn each_kind_once(writes: &[Write]) -> Vec<(&'static str, u32)> {
     selected
 }
 
-fn every_write(writes: &[Write]) -> Vec<(&'static str, u32)> {
+pub(super) fn every_write(writes: &[Write]) -> Vec<(&'static str, u32)> {
     assert!(writes.len() >= 20, "calls were not intercepted");
     FAILURES.into_iter().flat_map(|with| writes.iter().map(move |write| (with, write.number))).collect()
 }

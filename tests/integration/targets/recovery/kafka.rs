@@ -6,7 +6,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use trimtab_recovery::{CutPolicy, Options, Outcome};
+use trimtab_recovery::{CutPolicy, Options, Outcome, RunReport};
 use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, UncleanLogDir, copy, unclean_log_dir};
 
 use super::damage::{self, Case, Dir, Expect};
@@ -53,6 +53,27 @@ pub(super) fn differences_from_kafka(theirs: &Path, ours: &Path) -> Vec<String> 
     different
 }
 
+/// Kafka keeps a faulty index of a flushed segment. trimtab must name the segment, and restore the indexes of `pristine`
+/// if the segment itself is intact.
+fn differences_besides_faulty_indexes(theirs: &Path, ours: &Path, pristine: &Path, report: &RunReport) -> Vec<String> {
+    let mut different = differences_from_kafka(theirs, ours);
+    for partition in &report.dirs[0].partitions {
+        let named =
+            partition.warnings.iter().filter_map(|warning| warning.strip_prefix("segment ")?.split_once(" is flushed"));
+        for segment in named.map(|(base, _)| format!("{}/{base:0>20}", partition.folder)) {
+            let is_pristine = |suffix| {
+                fs::read(ours.join(&segment).with_extension(suffix)).ok()
+                    == fs::read(pristine.join(&segment).with_extension(suffix)).ok()
+            };
+            for suffix in ["index", "timeindex"].into_iter().filter(|suffix| !is_pristine("log") || is_pristine(suffix))
+            {
+                different.retain(|line| !line.starts_with(&format!("{segment}.{suffix} ")));
+            }
+        }
+    }
+    different
+}
+
 /// Applies the damage to two copies, recovers one with Kafka and one with trimtab, and compares them.
 fn compare_with_kafka(loader: &Loader, source: &Path, now_ms: i64, case: &Case) -> Result<(), String> {
     let (name, expect, settings, apply_damage) = case;
@@ -76,7 +97,10 @@ fn compare_with_kafka(loader: &Loader, source: &Path, now_ms: i64, case: &Case) 
     match expect {
         Expect::Refuse if started || report.outcome != Outcome::Refused => fail("both should refuse"),
         Expect::OnlyTrimtabRefuses if report.outcome != Outcome::Refused => fail("trimtab should refuse"),
-        Expect::Clean if report.outcome != Outcome::NothingToDo => fail("trimtab should have nothing to do"),
+        // The marker is added to a killed broker's files, whose preallocated indexes are then faulty.
+        Expect::Clean if !report.errors.is_empty() || !report.dirs[0].partitions.is_empty() => {
+            fail("trimtab should recover no partition")
+        }
         Expect::Refuse | Expect::OnlyTrimtabRefuses => {
             if ours.join(".kafka_cleanshutdown").exists() {
                 fail("a marker in a refused dir")
@@ -90,7 +114,7 @@ fn compare_with_kafka(loader: &Loader, source: &Path, now_ms: i64, case: &Case) 
                 return fail("both should recover");
             }
             let exceptions: &[&str] = if let Expect::SameExcept(exceptions) = expect { exceptions } else { &[] };
-            let mut different = differences_from_kafka(&theirs, &ours);
+            let mut different = differences_besides_faulty_indexes(&theirs, &ours, source, &report);
             different.retain(|line| !exceptions.iter().any(|part| line.contains(part)));
             if different.is_empty() { Ok(()) } else { fail(&different.join(", ")) }
         }
@@ -208,7 +232,9 @@ fn compare_random_damage(loader: &Loader, seeds: Range<u64>) {
                 refused += 1;
                 continue;
             }
-            (LoadResult::Well { .. }, Outcome::Recovered) => differences_from_kafka(&theirs, &ours).join("; "),
+            (LoadResult::Well { .. }, Outcome::Recovered) => {
+                differences_besides_faulty_indexes(&theirs, &ours, &source, &report).join("; ")
+            }
             _ => format!("Kafka {verdict:?}, trimtab {:?} {:?}", report.outcome, report.errors),
         };
         if !outcome.is_empty() {

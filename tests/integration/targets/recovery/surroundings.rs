@@ -4,7 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use super::damage::{UNIQUE, poke};
-use super::support::{ACTIVE, MARKER, content, fixture, recover_dirs, second_log_dir, tear};
+use super::failing_writes::run_failing;
+use super::support::{
+    ACTIVE, MARKER, all_files, build_preload, content, fixture, recover_command, recover_dirs, second_log_dir, tear,
+};
 
 const CLEAN_AT_23: &str = r#"{"version":0,"brokerEpoch":23}"#;
 
@@ -66,8 +69,38 @@ fn damage_in_the_metadata_log_is_reported_and_not_repaired() {
         let before = content(&folder);
         let ended = recover_dirs(&[&dir], &[]).exits(code);
         assert!((ended.out + &ended.err).contains(&format!("__cluster_metadata-0/{file}")), "{file}");
-        assert!(content(&folder) == before);
+        assert!(content(&folder) == before && dir.join(MARKER).exists(), "{file}");
     }
+}
+
+#[test]
+fn empty_quorum_state_of_an_old_broker_is_only_a_warning() {
+    let (_top, dir) = fixture();
+    fs::write(dir.join("__cluster_metadata-0/quorum-state"), "").unwrap();
+    fs::write(dir.join("meta.properties"), "version=1\nnode.id=1\ncluster.id=c\n").unwrap();
+    assert!(recover_dirs(&[&dir], &[]).exits(0).out.contains("the broker clears it"));
+    assert!(dir.join(MARKER).exists());
+}
+
+#[test]
+fn killed_copy_of_cut_data_is_neither_named_nor_listed_and_is_removed_later() {
+    let (top, dir) = fixture();
+    tear(&dir, ACTIVE);
+    let (cut, preload) = (top.path().join("unclean-small.trimtab-cut"), build_preload(top.path(), "failing_writes"));
+    let names =
+        || all_files(&cut).iter().map(|file| file.extension().unwrap().display().to_string()).collect::<Vec<_>>();
+    for at in 1.. {
+        let killed = run_failing(recover_command(&[&dir], &[]), &cut, &preload, "kill", at);
+        assert_eq!(killed.code, -1);
+        if killed.err.contains("injected: write") {
+            break;
+        }
+        fs::remove_dir_all(&cut).ok();
+    }
+    assert_eq!(names(), ["trimtab-tmp"]);
+    // As with a shell pattern that also matches the cut data.
+    let _ = recover_dirs(&[&dir, &cut], &[]).exits(0);
+    assert!(names().len() == 2 && !names().contains(&"trimtab-tmp".to_owned()), "{:?}", names());
 }
 
 #[test]

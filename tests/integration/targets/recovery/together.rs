@@ -7,7 +7,7 @@ use trimtab_tests::kafka::Loader;
 use trimtab_tests::subtests;
 use trimtab_tests::subtests::run_concurrently;
 
-use super::{broker, failing_writes, kafka, volumes};
+use super::{broker, failing_writes, kafka, retention, volumes};
 
 fn run_scenarios(small_disk: Option<&Path>) {
     let loader = &Loader::start().unwrap();
@@ -22,6 +22,8 @@ fn run_scenarios(small_disk: Option<&Path>) {
         kafka::random_damage_is_recovered_as_by_kafka(loader),
         kafka::kafka_finishes_a_recovery_stopped_by_the_time_limit(loader),
         failing_writes::failure_at_any_write_does_not_change_what_kafka_loads(loader),
+        retention::twins::freeing_leaves_what_kafkas_retention_leaves(loader),
+        retention::kills::failure_at_any_write_leaves_an_unbroken_log(loader),
     ];
     if let Some(disk) = small_disk {
         let on_disk = move || {

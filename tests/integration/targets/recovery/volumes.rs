@@ -104,6 +104,11 @@ fn full_disk_reports_its_usage_and_deletes_nothing() {
         assert!(line(&out, "belong to no partition").contains("heap.hprof (1.00 MiB)"), "{out}");
         let expired = line(&out, "past their topic's retention");
         assert!(expired.contains("lab-plain-0-0 (") && !expired.contains("compact"), "{out}");
+        assert!(
+            line(&out, "next step").contains("trimtab disk free") && out.contains("all that it has missed"),
+            "{out}"
+        );
+        assert!(line(&report("log.retention.hours=168"), "largest first").contains("lab-txn-6-0 ("));
         assert_eq!(line(&report("log.retention.hours=168"), "past their topic's retention"), "");
         assert!(line(&report(""), "retention is unknown").contains("lab-"));
         assert!(content(&dir) == before);

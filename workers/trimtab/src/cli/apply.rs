@@ -11,6 +11,7 @@ use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::args::ApplyArgs;
 use super::deployment::watch_start_up;
+use super::disk::kafka::{self, FreePlan};
 use super::text::strip_code;
 use super::{Context, Exit, table};
 use crate::api::apply::Progress;
@@ -20,7 +21,14 @@ use crate::error::LimitExceeded;
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
     let mut watchdog = Some(watch_start_up(&context.stop, Exit::Partial, None));
-    let plan = Plan::read(&args.plan)?;
+    let plan = match Plan::read(&args.plan) {
+        Ok(plan) => plan,
+        Err(error) => {
+            let plan = FreePlan::read(&args.plan)?.ok_or(error)?;
+            drop(watchdog);
+            return kafka::apply(context, &args, &plan).await;
+        }
+    };
     let mut config = context.global.config_of(plan.target())?;
     args.source.apply(&mut config)?;
     args.caps.apply(&mut config)?;

@@ -1,8 +1,9 @@
-//! `disk`: reports what uses the disk space of bookies.
+//! `disk`: reports what uses the disk space of bookies and Kafka brokers.
 
 mod bookie_conf;
 mod compact;
 mod estimate;
+pub(crate) mod kafka;
 mod ledgers;
 mod local_files;
 mod measure;
@@ -30,6 +31,11 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
     match args.command {
         Some(DiskCommand::Compact(compact)) => return compact::compact(context, *compact).await,
         Some(DiskCommand::Rescue(rescue)) => return rescue::rescue(context, *rescue).await,
+        Some(DiskCommand::Free(free)) => return kafka::free(context, *free).await,
+        Some(DiskCommand::Restore(restore)) => return kafka::restore(context, restore).await,
+        None if !args.broker.log_dir.is_empty() || args.broker.properties.is_some() => {
+            return kafka::report(context, &args.broker, args.now.map(|now| now.0), args.top);
+        }
         None => {}
     }
     let mut config = crate::cli::selection::pulsar_cluster(context.global.configs()?)?;

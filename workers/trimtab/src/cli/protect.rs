@@ -9,6 +9,7 @@ use futures::future::join_all;
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::internal::systems::{KAFKA, Profile};
 use trimtab_state::activity::DEFAULT_TARGETS;
 use trimtab_state::internal::NameCheck;
 use trimtab_state::protections::apply_to_all;
@@ -25,8 +26,10 @@ use crate::process::{Process, guarded_target};
 use crate::wiring::{self, StoreAccess};
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
-    let selected = context.global.configs_without_access()?;
-    let mut configs = clusters_of_name(selected.clone(), args.subject.as_deref().unwrap_or_default())?;
+    let name = args.subject.as_deref().unwrap_or_default();
+    let selected =
+        if is_kafka(name) { vec![context.global.kafka_config()?] } else { context.global.configs_without_access()? };
+    let mut configs = if is_kafka(name) { selected.clone() } else { clusters_of_name(selected.clone(), name)? };
     let clusters = configs.clone();
     configs.iter_mut().for_each(|config| args.bus.apply(config));
     if args.subject.as_ref().is_some_and(|name| !name.contains("://")) {
@@ -49,7 +52,12 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
             let services = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
             apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
-            if !args.remove {
+            if !args.remove && is_kafka(&protection.subject) {
+                println!(
+                    "The name was not checked; `trimtab disk free` lists the partitions that it protects. The broker's \
+                     own retention still applies."
+                );
+            } else if !args.remove {
                 checks = report_match(context, root, &clusters, &protection.subject).await;
             }
             if protection.until_ms.is_some_and(|until| until <= root.clock.now_ms()) {
@@ -68,6 +76,10 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
         secured::report(context, config, args.subject.as_deref().unwrap_or_default(), &name).await;
     }
     Ok(Exit::Done)
+}
+
+fn is_kafka(name: &str) -> bool {
+    Profile::of_subject(name) == Some(KAFKA)
 }
 
 /// Prints whether a name matches anything on these targets, and returns the result for each.
@@ -128,7 +140,9 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
     } else {
         ""
     };
-    println!("Target: {}{all}\nStore:  {}", clusters.join(", "), wiring::describe_store(&process.config)?);
+    let target =
+        if is_kafka(&protection.subject) { "every Kafka broker".to_owned() } else { clusters.join(", ") + all };
+    println!("Target: {target}\nStore:  {}", wiring::describe_store(&process.config)?);
     if !remove && process.config.state_dir.is_none() && process.config.nats.url.is_none() {
         println!("This is the default store. If your workers use another, repeat the command with their --config.");
     }
@@ -153,9 +167,12 @@ async fn list_protections(context: &Context, process: &Process) -> anyhow::Resul
             _ => "protected",
         };
         let until = until_ms.map_or("no expiry".to_owned(), |until| timestamp(until).to_string());
-        rows.add_row(
-            [state, &subject, &by, &until, if subject.contains("://") { &stored.target } else { "all" }].map(printable),
-        );
+        let target = match subject.contains("://") {
+            true if is_kafka(&subject) => KAFKA.name,
+            true => &stored.target,
+            false => "all",
+        };
+        rows.add_row([state, &subject, &by, &until, target].map(printable));
     }
     for mark in marks {
         rows.add_row(["marked", &mark.subject, "", &timestamp(mark.marked_ms).to_string(), ""].map(printable));

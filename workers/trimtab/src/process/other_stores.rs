@@ -16,23 +16,44 @@ use crate::error::{Usage, describe_error};
 use crate::wiring;
 
 impl Process {
-    /// The names of the unexpired protections that an embedded store has and this process's store lacks.
-    async fn protected_only_in(&self, file: &Path) -> anyhow::Result<Vec<String>> {
-        if !file.exists() {
+    /// The names of the unexpired protections that the embedded store in `directory` has and this process's store lacks.
+    pub(crate) async fn protected_only_in(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
+        if !directory.join(wiring::STORE_FILE).exists() {
             return Ok(Vec::new());
         }
-        let other = Activity::new(Arc::new(SqliteStore::open_shared(file)?), self.config.cluster());
-        let (stored, own) = (other.protections().await?, self.activity().protections().await?);
+        let read = async |directory: &Path| {
+            let store = SqliteStore::open_shared(directory.join(wiring::STORE_FILE))?;
+            anyhow::Ok(Activity::new(Arc::new(store), self.config.cluster()).protections().await?)
+        };
+        let stored = match read(directory).await {
+            Ok(stored) => stored,
+            Err(error) => read(self.copy_idle_store(directory).ok_or(error)?.path()).await?,
+        };
+        let own = self.activity().protections().await?;
         let active = |protection: &&Protection| protection.until_ms.is_none_or(|until| self.clock.now_ms() < until);
         let own: HashSet<&String> = own.iter().filter(active).map(|protection| &protection.subject).collect();
         let names = stored.iter().filter(active).map(|protection| protection.subject.clone());
         Ok(names.filter(|name| !own.contains(name)).collect())
     }
 
+    /// SQLite needs free space to open a file that no process has open, so a store on a full disk is read from a copy.
+    fn copy_idle_store(&self, directory: &Path) -> Option<tempfile::TempDir> {
+        let places = self.config.state_dir().ok().into_iter().chain([std::env::temp_dir(), "/dev/shm".into()]);
+        places.into_iter().find_map(|place| {
+            let copy = tempfile::tempdir_in(place).ok()?;
+            for name in [wiring::STORE_FILE.to_owned(), format!("{}-wal", wiring::STORE_FILE)] {
+                if directory.join(&name).exists() {
+                    std::fs::copy(directory.join(&name), copy.path().join(&name)).ok()?;
+                }
+            }
+            Some(copy)
+        })
+    }
+
     /// Refuses to act if a state directory has an unexpired protection that this process's store lacks.
     pub(crate) async fn require_protections_of(&self, directory: &Path) -> anyhow::Result<()> {
         let file = directory.join(wiring::STORE_FILE);
-        let Some(missing) = self.protected_only_in(&file).await?.into_iter().next() else { return Ok(()) };
+        let Some(missing) = self.protected_only_in(directory).await?.into_iter().next() else { return Ok(()) };
         anyhow::bail!(Usage(format!(
             "{missing:?} is protected in {}, but this command uses {}; use the same store, or copy the protections \
              with `trimtab protect --export` and `--import`",
@@ -43,13 +64,13 @@ impl Process {
 
     /// The names that a `protect` without `--config` has left in the default state directory. They are excluded instead
     /// of blocking every action, because that directory may serve another cluster.
-    pub(super) async fn stray_protections(&self) -> Vec<String> {
+    pub(crate) async fn stray_protections(&self) -> Vec<String> {
         let own = self.config.state_dir().ok();
         let Some(directory) = default_state_dir().ok().filter(|default| own.as_ref() != Some(default)) else {
             return Vec::new();
         };
-        let (file, shown) = (directory.join(wiring::STORE_FILE), directory.display());
-        let mut names = self.protected_only_in(&file).await.unwrap_or_else(|e| {
+        let shown = directory.display();
+        let mut names = self.protected_only_in(&directory).await.unwrap_or_else(|e| {
             warn!(
                 "cannot check {shown} for protections that were stored without --config: {}; repair or remove it",
                 describe_error(&e)

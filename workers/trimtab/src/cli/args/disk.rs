@@ -7,16 +7,23 @@ use clap::{Args, Subcommand};
 use super::SourceArgs;
 use super::disk_compact::CompactArgs;
 use super::heading::{NETWORK, OUTPUT, SOURCE};
+use crate::cli::disk::kafka::args::{BrokerFiles, FreeArgs, RestoreArgs};
 use crate::error::Usage;
 
 /// Arguments of `disk`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
+#[command(mut_group("BrokerFiles", |kafka| kafka.conflicts_with_all(["BookieFiles", "plan", "tiered", "from", "snapshot", "nats"])))]
 pub(crate) struct DiskArgs {
     #[command(subcommand)]
     pub(crate) command: Option<DiskCommand>,
     #[command(flatten)]
     pub(crate) files: BookieFiles,
+    #[command(flatten)]
+    pub(crate) broker: BrokerFiles,
+    /// Compute the age of Kafka's segments relative to this time [default: now]
+    #[arg(long, value_name = "TIME", requires = "BrokerFiles")]
+    pub(crate) now: Option<super::Moment>,
     /// Treat the ledgers that this plan deletes as deleted, to forecast its effect
     #[arg(long, value_name = "FILE", requires = "ledger_dir")]
     pub(crate) plan: Option<PathBuf>,
@@ -47,6 +54,10 @@ pub(crate) enum DiskCommand {
     Compact(Box<CompactArgs>),
     /// Make a cluster with full bookies writable again; a dry run without --apply
     Rescue(Box<super::RescueArgs>),
+    /// Plan the removal of a stopped Kafka broker's expired segments; `apply` executes the saved plan
+    Free(Box<FreeArgs>),
+    /// Copy segments that were moved with `disk free --move-to` back to the stopped broker; a dry run without --apply
+    Restore(RestoreArgs),
 }
 
 /// The files of the bookie on this host.

@@ -98,6 +98,24 @@ impl Global {
         Ok((if config.targets.is_empty() { self.complete(config) } else { self.process_config() }?, &self.target))
     }
 
+    /// The top-level keys, for Kafka, which is no target. Under the default name, a protection applies everywhere, and
+    /// those of all targets apply here.
+    pub(crate) fn kafka_config(&self) -> anyhow::Result<ProcessConfig> {
+        if let Some(name) = self.target.first() {
+            anyhow::bail!(Usage(format!("a Kafka broker belongs to no target; remove --target {name}")));
+        }
+        let mut config = ProcessConfig::load(self.config.as_deref())?;
+        (config.system, config.targets, config.pulsar, config.jetstream) = Default::default();
+        config.follow.enabled = false;
+        self.complete(config)
+    }
+
+    /// The state directory of the configuration, if `--state-dir` replaces it.
+    pub(crate) fn replaced_state_dir(&self) -> anyhow::Result<Option<PathBuf>> {
+        let is_replaced = self.state_dir.is_some();
+        Ok(if is_replaced { ProcessConfig::load(self.config.as_deref())?.state_dir } else { None })
+    }
+
     fn select(&self) -> anyhow::Result<Vec<ProcessConfig>> {
         Ok(select(ProcessConfig::load(self.config.as_deref())?, &self.target)?)
     }

@@ -45,7 +45,7 @@ pub struct PlanArgs {
 /// Arguments of `apply`.
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    /// Plan file, as saved by `plan -o`
+    /// Plan file, as saved by `plan -o` or `disk free -o`
     #[arg(value_name = "FILE")]
     pub plan: PathBuf,
     /// The cluster that the plan was made for.

@@ -62,7 +62,7 @@ pub(super) fn print_estimates(context: &Context, reports: &[DiskReport]) -> anyh
     Ok(())
 }
 
-fn size_or_unknown(bytes: Option<u64>) -> String {
+pub(super) fn size_or_unknown(bytes: Option<u64>) -> String {
     bytes.map_or_else(|| "unknown".to_owned(), size)
 }
 

@@ -1,0 +1,155 @@
+//! Copies segments to another volume before they are removed.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::broker::Broker;
+use super::partition::Partition;
+use super::selection::Removal;
+use crate::discover::check_outside_log_dirs;
+use crate::error::{Error, Result};
+use crate::file_names::{HIGH_WATERMARKS, segment_file};
+use crate::files::{TEMP_SUFFIX, metadata, modified_ms, nearest_existing, remove, rename, sync_dir};
+use crate::owner::{Owner, check_writable};
+use crate::repair::replace;
+use crate::space::format_size;
+
+pub(super) const MANIFEST: &str = "moved-segments.json";
+pub(super) const FORMAT: &str = "trimtab.kafka-moved.v1";
+
+/// What a directory of moved segments may contain, and where they came from.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub(super) format: String,
+    pub(super) cluster_id: String,
+    pub(super) broker: String,
+    /// For each log dir, when the broker last stored its high watermarks. It does that every 5 s while it runs.
+    pub(super) last_run_ms: BTreeMap<PathBuf, Option<i64>>,
+    pub(super) removals: Vec<Removal>,
+}
+
+/// A directory for the segments of one plan.
+#[derive(Debug)]
+pub struct Archive {
+    path: PathBuf,
+}
+
+impl Archive {
+    /// Checks that `path`, which need not exist, can take `bytes` from the broker's log dirs.
+    ///
+    /// # Errors
+    /// If it is on their volume, is not writable or is too small.
+    pub fn check(broker: &Broker, path: &Path, bytes: u64) -> Result<()> {
+        check_outside_log_dirs("--move-to", path, &broker.paths())?;
+        if let Some(dir) = broker.log_dir_on_volume_of(path) {
+            let why =
+                format!("it is on the volume of {}, so nothing would be freed; choose another volume", dir.display());
+            return Err(Error::setting(format!("--move-to {}", path.display()), why));
+        }
+        let existing = nearest_existing(path);
+        if !existing.is_dir() {
+            return Err(Error::setting(format!("--move-to {}", existing.display()), "it is not a directory; give one"));
+        }
+        check_writable(existing)?;
+        check_space(existing, bytes)
+    }
+
+    /// Creates the directory and its manifest. If an interrupted run of the same plan has done that, they are used again.
+    ///
+    /// # Errors
+    /// As [`Self::check`], and if they cannot be written.
+    pub fn create(broker: &Broker, path: &Path, removals: &[Removal]) -> Result<Self> {
+        let present = |removal: &Removal| {
+            let directory = removal.log_dir.join(&removal.directory);
+            let segments =
+                removal.segments.iter().filter(|segment| directory.join(segment_file(segment.base, "log")).exists());
+            segments.map(|segment| segment.bytes).sum::<u64>()
+        };
+        Self::check(broker, path, removals.iter().map(present).sum())?;
+        let owner = Owner::of_log_dir(&broker.dirs[0].path)?;
+        let parent = path.parent().unwrap_or(path);
+        std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
+        create_private_dir(path, owner)?;
+        if metadata(&path.join(MANIFEST))?.is_none() {
+            let manifest = Manifest {
+                format: FORMAT.to_owned(),
+                cluster_id: broker.cluster_id().to_owned(),
+                broker: broker.node_id().to_owned(),
+                last_run_ms: broker
+                    .paths()
+                    .into_iter()
+                    .map(|dir| Ok((dir.clone(), last_run_ms(&dir)?)))
+                    .collect::<Result<_>>()?,
+                removals: removals.to_vec(),
+            };
+            let text =
+                serde_json::to_string_pretty(&manifest).map_err(|error| Error::io("write", path)(error.into()))?;
+            replace(path, MANIFEST, &text, owner)?;
+        }
+        Ok(Self { path: path.to_path_buf() })
+    }
+
+    /// Copies and flushes the first `bytes` of a segment, and its other files. Indexes that the broker would have rebuilt
+    /// are left out, so that it also rebuilds them after a restore.
+    pub(super) fn save(&self, partition: &Partition<'_>, at: usize, bytes: u64, needs_recovery: bool) -> Result<()> {
+        let (segment, directory) = (&partition.files.segments[at], self.path.join(&partition.directory.name));
+        create_private_dir(&directory, Owner::of_path(&partition.path)?)?;
+        for name in &segment.companions {
+            if !needs_recovery || !(name.ends_with(".index") || name.ends_with(".timeindex")) {
+                copy_file(&partition.path, &directory, name, u64::MAX)?;
+            }
+        }
+        copy_file(&partition.path, &directory, &segment_file(segment.base, "log"), bytes)?;
+        sync_dir(&directory)
+    }
+}
+
+pub(super) fn last_run_ms(log_dir: &Path) -> Result<Option<i64>> {
+    Ok(metadata(&log_dir.join(HIGH_WATERMARKS))?.map(|found| modified_ms(&found)))
+}
+
+pub(super) fn check_space(path: &Path, bytes: u64) -> Result<()> {
+    let stat = rustix::fs::statvfs(path).map_err(|error| Error::io("read the free space of", path)(error.into()))?;
+    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+    if stat.f_blocks > 0 && free < bytes {
+        let why =
+            format!("the segments need {}, and {} is free; add space first", format_size(bytes), format_size(free));
+        return Err(Error::NoSpace { path: path.to_path_buf(), why });
+    }
+    Ok(())
+}
+
+fn create_private_dir(path: &Path, owner: Owner) -> Result<()> {
+    match owner.private().create_dir(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        other => other.map_err(Error::io("create", path)).and_then(|()| sync_dir(path.parent().unwrap_or(path))),
+    }
+}
+
+/// Copies up to `limit` bytes under a temporary name. Keeps the owner, the mode and the time, on which retention can depend.
+pub(super) fn copy_file(from: &Path, to: &Path, name: &str, limit: u64) -> Result<()> {
+    copy_file_as(from, to, name, limit, |source, temporary| Owner::of_path(source)?.create_file(temporary))
+}
+
+pub(super) fn copy_file_as(
+    from: &Path,
+    to: &Path,
+    name: &str,
+    limit: u64,
+    create: impl FnOnce(&Path, &Path) -> Result<File>,
+) -> Result<()> {
+    let (path, temporary) = (from.join(name), to.join(format!("{name}{TEMP_SUFFIX}")));
+    let source = File::open(&path).map_err(Error::io("open", &path))?;
+    let mut copy = create(&path, &temporary)?;
+    let mut fill = || {
+        std::io::copy(&mut (&source).take(limit), &mut copy)?;
+        copy.set_modified(source.metadata()?.modified()?)?;
+        copy.sync_all()
+    };
+    let result = fill().map_err(Error::io("write", &temporary)).and_then(|()| rename(&temporary, &to.join(name)));
+    result.inspect_err(|_| drop(remove(&temporary)))
+}

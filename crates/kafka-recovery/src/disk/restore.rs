@@ -1,0 +1,175 @@
+//! Copies moved segments back, newest first, so that the log is unbroken after every step.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::archive::{FORMAT, MANIFEST, Manifest, check_space, copy_file_as, last_run_ms};
+use super::broker::{Access, Broker};
+use super::listing::{Listing, Segment};
+use super::partition::{Kept, Partition};
+use super::selection::Removal;
+use crate::checkpoint::{format_offsets, read_if_exists};
+use crate::discover::LogDir;
+use crate::error::{Error, Result};
+use crate::file_names::{LOG_STARTS, segment_file};
+use crate::files::{remove, sync_dir};
+use crate::owner::Owner;
+use crate::repair::replace;
+
+/// A directory of moved segments, and the stopped broker that they came from.
+#[derive(Debug)]
+pub struct Restore {
+    path: PathBuf,
+    manifest: Manifest,
+    broker: Broker,
+}
+
+/// The segments that one partition lacks.
+#[derive(Debug)]
+pub struct Missing<'a> {
+    removal: &'a Removal,
+    partition: Partition<'a>,
+    source: PathBuf,
+    /// In offset order.
+    segments: Vec<Segment>,
+}
+
+impl Restore {
+    /// Reads a directory that `--move-to` has filled.
+    ///
+    /// # Errors
+    /// If it is no such directory, or if the broker runs or has run since. Its new log start may then be that of all replicas.
+    pub fn open(path: &Path, access: Access) -> Result<Self> {
+        let file = path.join(MANIFEST);
+        let hint = "give the directory that `trimtab apply` printed, which is named after the plan's id";
+        let bytes = read_if_exists(&file)?
+            .ok_or_else(|| Error::setting(path.display().to_string(), format!("it has no {MANIFEST}; {hint}")))?;
+        let manifest: Manifest =
+            serde_json::from_slice(&bytes).map_err(|error| Error::io("read", &file)(error.into()))?;
+        if manifest.format != FORMAT {
+            return Err(Error::setting(
+                file.display().to_string(),
+                "its format is unknown; use the trimtab version that wrote it",
+            ));
+        }
+        let broker = Broker::open(&manifest.last_run_ms.keys().cloned().collect::<Vec<_>>(), None, access)?;
+        let hint = "read the moved records with kafka-dump-log, and produce them again if they are needed";
+        for (dir, moved_ms) in &manifest.last_run_ms {
+            if (broker.cluster_id(), broker.node_id()) != (&manifest.cluster_id, &manifest.broker) {
+                return Err(Error::refused(
+                    dir,
+                    "the segments were moved from another broker",
+                    "restore them on that one",
+                ));
+            } else if last_run_ms(dir)? != *moved_ms {
+                return Err(Error::refused(dir, "the broker has run since the segments were moved", hint));
+            }
+        }
+        Ok(Self { path: path.to_path_buf(), manifest, broker })
+    }
+
+    /// The broker.
+    pub fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// For each partition that lacks moved segments, those segments or why they cannot be restored.
+    ///
+    /// # Errors
+    /// If they do not fit.
+    pub fn find_missing(&self) -> Result<Vec<(&Removal, std::result::Result<Missing<'_>, Kept>)>> {
+        // The broker would only delete a `-delete` directory again.
+        let removals = self.manifest.removals.iter().filter(|removal| removal.first_kept.is_some());
+        let found: Vec<_> =
+            removals.filter_map(|removal| Some((removal, self.compare(removal).transpose()?))).collect();
+        let mut needed = BTreeMap::<&Path, u64>::new();
+        for (removal, missing) in &found {
+            let volume = self.broker.log_dir_on_volume_of(&removal.log_dir).unwrap_or(&removal.log_dir);
+            *needed.entry(volume).or_default() += missing.as_ref().map_or(0, Missing::bytes);
+        }
+        needed.into_iter().try_for_each(|(volume, bytes)| check_space(volume, bytes))?;
+        Ok(found)
+    }
+
+    fn compare<'a>(&'a self, removal: &'a Removal) -> std::result::Result<Option<Missing<'a>>, Kept> {
+        let gone = || Kept::new("changed", "the partition was deleted or recreated after the move");
+        let (dir, directory) = self.broker.find_directory(&removal.log_dir, &removal.directory).ok_or_else(gone)?;
+        let partition = Partition::read(&self.broker, dir, directory)?;
+        let first = partition.files.segments.first().ok_or_else(gone)?.base;
+        if partition.topic_id()? != removal.topic_id {
+            return Err(gone());
+        }
+        let wanted: Vec<_> = removal.segments.iter().filter(|segment| segment.base < first).collect();
+        if wanted.is_empty() {
+            return Ok(None);
+        } else if removal.segments.get(wanted.len()).map(|next| next.base).or(removal.first_kept) != Some(first) {
+            return Err(Kept::new(
+                "changed",
+                "later segments were removed too, which would leave a hole; restore those first",
+            ));
+        }
+        let source = self.path.join(&directory.name);
+        let mut segments = Listing::read(&source)?.segments;
+        segments.retain(|segment| segment.base < first);
+        if !segments
+            .iter()
+            .map(|saved| (saved.base, saved.size.bytes))
+            .eq(wanted.iter().map(|planned| (planned.base, planned.bytes)))
+        {
+            let why =
+                format!("a segment in {} is missing or has changed its size; put it back first", source.display());
+            return Err(Kept::new("changed", why));
+        }
+        Ok(Some(Missing { removal, partition, source, segments }))
+    }
+}
+
+impl Missing<'_> {
+    /// The length of the segments.
+    pub fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.size.bytes).sum()
+    }
+
+    /// The base offsets of the segments.
+    pub fn bases(&self) -> Vec<i64> {
+        self.segments.iter().map(|segment| segment.base).collect()
+    }
+
+    /// Copies the segments back. The broker must be locked.
+    ///
+    /// # Errors
+    /// If a file cannot be copied. The partition is then intact, but shorter.
+    pub fn execute(&self) -> Result<()> {
+        let path = &self.partition.path;
+        self.partition.broker.complete_locks()?;
+        self.restore_log_start()?;
+        let owner = Owner::of_path(&self.partition.log_path(0))?;
+        let copy = |name: &str| {
+            copy_file_as(&self.source, path, name, u64::MAX, |_, temporary| owner.create_for_broker(temporary))
+        };
+        for segment in self.segments.iter().rev() {
+            // An interrupted removal can leave an index that the broker must not trust.
+            remove(&path.join(segment_file(segment.base, "index")))?;
+            segment.companions.iter().try_for_each(|name| copy(name))?;
+            sync_dir(path)?;
+            copy(&segment_file(segment.base, "log"))?;
+            sync_dir(path)?;
+        }
+        Ok(())
+    }
+
+    /// A recovery drops a log start that is not inside the first segment. Without it, deleted records would reappear.
+    fn restore_log_start(&self) -> Result<()> {
+        let (path, log_start) = (&self.partition.dir.path, self.removal.log_start);
+        if self.segments.first().is_none_or(|first| log_start <= first.base) {
+            return Ok(());
+        }
+        let mut starts = LogDir::open(path, false)?.log_starts;
+        let stored = starts.entry(self.partition.key()).or_default();
+        if *stored >= log_start {
+            return Ok(());
+        }
+        *stored = log_start;
+        replace(path, LOG_STARTS, &format_offsets(&starts), Owner::of_log_dir(path)?)
+    }
+}

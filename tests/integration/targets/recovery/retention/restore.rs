@@ -1,0 +1,68 @@
+//! `disk free --move-to` and `disk restore`.
+
+use std::fs;
+
+use trimtab_tests::kafka::copy;
+
+use super::fixture::{ALL_EXPIRED, PLAIN, StoppedBroker, TXN, set_offset};
+use crate::recovery::support::{content, differences, recover_dirs};
+
+fn move_segments(broker: &StoppedBroker, flags: &str) -> String {
+    let _ = broker.plan(&format!("--move-to moved {flags}")).exits(0);
+    assert!(broker.apply().exits(0).out.contains(&broker.archive()));
+    format!("disk restore {} --apply", broker.archive())
+}
+
+#[test]
+fn moved_segments_return_unchanged_and_deleted_records_do_not() {
+    let broker = StoppedBroker::new(&[PLAIN, TXN], "log.retention.bytes=30000\nlog.retention.ms=-1");
+    set_offset(&broker.dir, "log-start-offset-checkpoint", PLAIN, Some(7));
+    let _ = recover_dirs(&[&broker.dir], &[]).exits(0);
+    let untouched = broker.other.path().join("untouched");
+    copy(&broker.dir, &untouched).unwrap();
+    let restore = move_segments(&broker, "");
+    let freed = content(&broker.dir);
+    assert!(broker.run(restore.trim_end_matches(" --apply")).exits(0).out.contains("would get back"));
+    assert!(content(&broker.dir) == freed && broker.bases(PLAIN).len() == 2);
+    // As a recovery does, because no segment has that offset now.
+    set_offset(&broker.dir, "log-start-offset-checkpoint", PLAIN, Some(0));
+    let _ = broker.run(&restore).exits(0);
+    assert_eq!(differences(&untouched, &broker.dir), Vec::<String>::new());
+    let modified = |dir: &std::path::Path| {
+        dir.join(PLAIN).join("00000000000000000000.log").metadata().unwrap().modified().unwrap()
+    };
+    assert_eq!(modified(&untouched), modified(&broker.dir));
+    assert!(broker.run(&restore).exits(0).out.contains("has all the segments"));
+    assert!(broker.run("audit list").exits(0).out.contains("restore-segments"));
+}
+
+#[test]
+fn restore_never_leaves_a_hole_or_follows_a_start() {
+    let broker = StoppedBroker::new(&[PLAIN], ALL_EXPIRED);
+    let bases = broker.bases(PLAIN);
+    let first = move_segments(&broker, "--topic lab-plain-0:retention.ms=-1 --topic lab-plain-0:retention.bytes=60000");
+    let second = move_segments(&broker, "");
+    let (saved, aside) = (
+        broker.other.path().join(broker.archive()).join(PLAIN).join("00000000000000000217.log"),
+        broker.other.path().join("aside"),
+    );
+    fs::rename(&saved, &aside).unwrap();
+    assert!(broker.run(&first).exits(4).out.contains("hole") && broker.run(&second).exits(4).out.contains("missing"));
+    assert_eq!(broker.bases(PLAIN), [324]);
+    fs::rename(&aside, &saved).unwrap();
+    let _ = broker.run(&second).exits(0);
+    assert!(broker.bases(PLAIN).len() > 2 && [&bases[..], &[324]].concat().ends_with(&broker.bases(PLAIN)));
+
+    set_offset(&broker.dir, "replication-offset-checkpoint", PLAIN, Some(324));
+    assert!(broker.run(&first).exits(2).err.contains("has run since"));
+    assert_ne!(broker.bases(PLAIN)[0], 0);
+}
+
+#[test]
+fn destination_must_be_on_another_volume() {
+    let broker = StoppedBroker::new(&[PLAIN], ALL_EXPIRED);
+    for destination in [broker.dir.join("moved"), broker.dir.with_file_name("moved"), "server.properties/moved".into()]
+    {
+        assert!(broker.plan(&format!("--move-to {}", destination.display())).exits(2).err.contains("--move-to"));
+    }
+}

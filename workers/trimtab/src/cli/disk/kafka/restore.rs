@@ -1,0 +1,83 @@
+//! `disk restore`: copies moved segments back to a broker that has not run since.
+
+use serde_json::json;
+use trimtab_events::internal::count;
+use trimtab_events::{Reason, Status};
+use trimtab_recovery::internal::{Access, Kept, Missing, Removal, Restore};
+use trimtab_runtime::clock::Clock;
+
+use super::args::RestoreArgs;
+use super::records::{Change, LOG, Records};
+use super::{check_state_volume, text, usage_unless_busy};
+use crate::cli::table::size;
+use crate::cli::{Context, Exit};
+use crate::wiring;
+
+pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Result<Exit> {
+    let access = if args.apply { Access::Locked } else { Access::Stopped };
+    let restore = Restore::open(&args.directory, access).map_err(usage_unless_busy)?;
+    let partitions = restore.find_missing()?;
+    let mut records = None;
+    if args.apply && !partitions.is_empty() {
+        let config = context.global.kafka_config()?;
+        check_state_volume(&config, restore.broker())?;
+        let journal = wiring::open_audit_log(&config, LOG, Clock::system())?;
+        let opened =
+            Records { journal, broker: restore.broker(), run: uuid::Uuid::now_v7(), verdict: "restore-segments" };
+        opened
+            .approve(partitions.len(), partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum())
+            .await?;
+        records = Some(opened);
+    }
+    let (mut bytes, mut exit) = (0, Exit::Done);
+    for (removal, missing) in partitions {
+        let change = restore_partition(&args, records.as_ref(), removal, missing).await?;
+        change.print(context.json(), if args.apply { "restored" } else { "would get back" })?;
+        bytes += change.bytes;
+        if change.reason.is_some() {
+            exit = Exit::Partial;
+        }
+    }
+    if !context.json() {
+        let directory = text::quoted(&args.directory);
+        match (bytes, args.apply) {
+            (0, _) if exit == Exit::Done => println!("The broker has all the segments in {directory}."),
+            (_, false) => println!("\nNothing was changed. Add --apply to restore {}.", size(bytes)),
+            (_, true) => println!(
+                "\nRestored {}. The broker deletes expired segments soon after it starts, unless their retention is \
+                 raised, so the copies in {directory} stay until you delete them.",
+                size(bytes)
+            ),
+        }
+    }
+    Ok(exit)
+}
+
+/// A dry run has no `records`.
+async fn restore_partition(
+    args: &RestoreArgs,
+    records: Option<&Records<'_>>,
+    removal: &Removal,
+    missing: Result<Missing<'_>, Kept>,
+) -> anyhow::Result<Change> {
+    let mut change = Change::of(removal);
+    match (missing, records) {
+        (Err(kept), _) => change.end_with(Status::Skipped, kept),
+        (Ok(missing), None) => {
+            (change.status, change.segments, change.bytes) = (Status::Pending, missing.bases(), missing.bytes())
+        }
+        (Ok(missing), Some(records)) => {
+            let says = format!("{} from {}", count(missing.bases().len(), "segment"), args.directory.display());
+            let why = Reason { rule: "restore".into(), says, inputs: Default::default() };
+            records.intend(&change, missing.bytes(), why, json!({ "segments": missing.bases() })).await?;
+            match missing.execute() {
+                Ok(()) => (change.segments, change.bytes) = (missing.bases(), missing.bytes()),
+                Err(error) => change.end_with(Status::Failed, Kept::new("error", error.to_string())),
+            }
+        }
+    }
+    if let Some(records) = records {
+        records.conclude(&change, 0).await?;
+    }
+    Ok(change)
+}

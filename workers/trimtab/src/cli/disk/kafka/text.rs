@@ -1,0 +1,48 @@
+//! Phrases that the commands for Kafka's disks share.
+
+use std::path::Path;
+
+use trimtab_runtime::clock::{ago, timestamp};
+
+use crate::cli::table::{printable, size};
+
+/// The directories that one line names.
+const NAMED: usize = 5;
+
+fn duration(ms: i64) -> String {
+    if ms < 1000 { format!("{ms} ms") } else { ago(ms) }
+}
+
+/// A partition's limits, such as `7 d or 10 GiB per partition`.
+pub(super) fn limits(ms: Option<i64>, bytes: Option<u64>) -> String {
+    let parts: Vec<String> =
+        ms.map(duration).into_iter().chain(bytes.map(|bytes| format!("{} per partition", size(bytes)))).collect();
+    if parts.is_empty() { "no limit".to_owned() } else { parts.join(" or ") }
+}
+
+pub(super) fn settings_age(settings_ms: Option<i64>, now_ms: i64) -> String {
+    match settings_ms {
+        Some(at) => {
+            let (when, age) = (timestamp(at).strftime("%Y-%m-%d %H:%M:%SZ"), ago(now_ms.saturating_sub(at)));
+            format!("The topic settings are {age} old: this broker's metadata ends at {when}.")
+        }
+        None => "The topic settings are unknown, because no KRaft metadata was read.".to_owned(),
+    }
+}
+
+pub(super) fn file_name(path: &Path) -> String {
+    printable(&path.file_name().unwrap_or_default().to_string_lossy())
+}
+
+/// The names of the first few paths, and the number of the others.
+pub(super) fn names(paths: &[impl AsRef<Path>]) -> String {
+    let named: Vec<String> = paths.iter().take(NAMED).map(|path| file_name(path.as_ref())).collect();
+    let more = if paths.len() > NAMED { format!(" and {} more", paths.len() - NAMED) } else { String::new() };
+    named.join(", ") + &more
+}
+
+/// A path as a word of a shell command.
+pub(super) fn quoted(path: &Path) -> String {
+    let text = printable(&path.to_string_lossy());
+    shlex::try_quote(&text).map_or_else(|_| text.clone(), Into::into)
+}
