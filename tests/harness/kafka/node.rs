@@ -132,6 +132,11 @@ impl KafkaRig {
 
     /// Starts the broker (again) and waits until it serves.
     pub fn start(&mut self) -> Result<()> {
+        self.start_through(&[])
+    }
+
+    /// [`KafkaRig::start`], with a wrapper's command line before the broker's.
+    pub fn start_through(&mut self, wrapper: &[&str]) -> Result<()> {
         ensure!(self.process.is_none(), "the broker is already running");
         let uses_zookeeper = matches!(self.role, Role::ZooKeeperBroker { .. });
         if !uses_zookeeper && !self.log_dirs[0].join("meta.properties").exists() {
@@ -142,7 +147,11 @@ impl KafkaRig {
             fs::rename(&log, self.folder.join(format!("broker-{}.log", crate::now_ms())))?;
         }
         let args = [self.properties.display().to_string()];
-        let spec = self.release.java("broker", &self.folder, self.heap_mb, "kafka.Kafka", &args)?;
+        let mut spec = self.release.java("broker", &self.folder, self.heap_mb, "kafka.Kafka", &args)?;
+        if let [program, words @ ..] = wrapper {
+            let java = std::mem::replace(&mut spec.program, program.into()).display().to_string();
+            spec.args.splice(..0, words.iter().map(|word| (*word).to_owned()).chain([java]));
+        }
         let mut process = Process::start(&spec)?;
         let started = if uses_zookeeper { "] started (KafkaServer)" } else { "Kafka Server started" };
         process.wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text.contains(started)))?;

@@ -1,5 +1,7 @@
 //! The output, output streams and exit codes of `trimtab recover`.
 
+mod wrapper;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

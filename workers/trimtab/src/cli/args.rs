@@ -21,6 +21,7 @@ mod nats;
 mod plan;
 mod protect_store;
 mod recover;
+mod recover_start;
 mod run;
 mod status;
 mod tools;
@@ -29,6 +30,8 @@ mod tools;
 mod examples;
 mod heading;
 mod hidden;
+
+use std::path::PathBuf;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use trimtab_runtime::values::parse_moment;
@@ -53,6 +56,7 @@ pub(crate) use nats_connection::use_context_as_bus;
 pub(crate) use plan::{ApplyArgs, PlanArgs, SnapshotArgs};
 pub(crate) use protect_store::ProtectStoreArgs;
 pub(crate) use recover::{RecoverArgs, RecoveryArgs, SharedArgs};
+use recover_start::RecoverStartArgs;
 pub(crate) use run::{ConsoleArgs, ConsoleCommand, RoleArgs, RunArgs};
 pub(crate) use scope::ScopeArgs;
 pub(crate) use source::SourceArgs;
@@ -91,6 +95,9 @@ impl FullArgs {
         if let Some(command) = ConfirmListArgs::read(matches)?.map(Box::new).map(FullCommand::ConfirmList) {
             return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
         }
+        if let Some(command) = RecoverStartArgs::read_copy_destination(matches)?.map(FullCommand::CopyBinary) {
+            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
+        }
         let Some(command) = ArchiveCommand::read(matches)? else { return FullArgs::from_arg_matches(matches) };
         Ok(FullArgs { global: Global::from_arg_matches(matches)?, command: FullCommand::AuditArchive(command) })
     }
@@ -107,6 +114,8 @@ pub(crate) enum FullCommand {
     ProtectStore(Box<ProtectArgs>, ProtectStoreArgs),
     #[command(skip)]
     ConfirmList(Box<ConfirmListArgs>),
+    #[command(skip)]
+    CopyBinary(PathBuf),
     /// Show what uses the disk space of bookies, compact them, or rescue full ones
     Disk(Box<DiskArgs>),
     /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
@@ -135,6 +144,7 @@ impl FullCommand {
             FullCommand::Disk(_)
             | FullCommand::Status(_)
             | FullCommand::ProtectStore(..)
+            | FullCommand::CopyBinary(_)
             | FullCommand::ConfirmList(_) => "cli",
         }
     }
@@ -145,6 +155,7 @@ pub fn command() -> clap::Command {
     let root = FullArgs::command().mut_subcommand("audit", ArchiveCommand::extend);
     let root =
         root.mut_subcommand("protect", ProtectStoreArgs::extend).mut_subcommand("confirm", ConfirmListArgs::extend);
+    let root = root.mut_subcommand("recover", RecoverStartArgs::extend);
     // The help lists `disk` and `status` among related commands, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));

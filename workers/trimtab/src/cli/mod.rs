@@ -133,6 +133,9 @@ fn exit_if_interrupted(command: &FullCommand) -> Exit {
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
+    if let Some(exit) = recover::wrapper::run_if_requested() {
+        return exit;
+    }
     crate::terminal::claim();
     let args = parse::parse();
     match crate::config::check_variables(parse::flag_names) {
@@ -206,6 +209,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
         FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
         FullCommand::ProtectStore(args, flags) => return protect::protect_store(context, *args, flags).await,
         FullCommand::ConfirmList(args) => return confirm::list_actions(context, *args).await,
+        FullCommand::CopyBinary(destination) => return recover::copy_binary(&destination),
         FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };

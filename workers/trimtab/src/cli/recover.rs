@@ -3,9 +3,11 @@
 //! Recovery runs in this process; with --nats, workers also verify segments. Progress goes to standard error (bars on a
 //! terminal, plain lines otherwise), and the result to standard output.
 
+mod copy_binary;
 mod options;
 mod output;
 mod workers;
+pub(super) mod wrapper;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +23,7 @@ use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::RecoveryMetrics;
 use trimtab_target_api::internal::response_timeout;
 
+pub(super) use self::copy_binary::copy_binary;
 use self::options::resolve_options;
 use self::output::{ProgressDisplay, print_report};
 use self::workers::Workers;

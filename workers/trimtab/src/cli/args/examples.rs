@@ -69,6 +69,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "# Report what recovery would do\ntrimtab recover /var/lib/kafka/data --check",
             "# Recover all log directories of a broker, for at most 10 minutes\n\
              trimtab recover --properties /etc/kafka/server.properties --max-interval 10m",
+            "# Recover, then start the broker whatever the result\n\
+             trimtab recover --properties server.properties --exec kafka-server-start.sh server.properties",
         ],
     ),
     ("scan", &["trimtab scan --nats nats://nats1:4222 --namespace acme/orders --wait"]),
@@ -171,7 +173,10 @@ const RECOVER_EXIT_CODES: &str = "\
 3  Stopped by the time limit or a signal
 4  Refused: a broker is running, or would not start on a log directory or partition either
 
-After 1, 3 and 4, another run or the broker itself can still recover the log directories.";
+After 1, 3 and 4, another run or the broker itself can still recover the log directories.
+
+With --exec, the exit code is the broker's, or 126 or 127 if its command cannot be executed.
+With --exec or --exit-zero, SIGTERM or SIGINT during the recovery gives 143 or 130.";
 
 pub(super) fn add_examples(root: Command) -> Command {
     add_sections(root).mut_subcommands(|command| match command.get_name() {
