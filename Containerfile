@@ -1,6 +1,8 @@
 # The trimtab image: the static binary and CA certificates. It runs as an unprivileged user and supports a read-only
 # root file system if /tmp is writable.
 #
+# To run it in a Kafka broker's container, copy it to a shared volume with `trimtab recover --copy-binary`.
+#
 #   docker build -f Containerfile -t trimtab .        or: podman build -t trimtab .
 
 FROM docker.io/library/rust:1.95-bookworm AS build

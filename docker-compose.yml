@@ -216,63 +216,14 @@ services:
   # Kafka, with recovery before each start. To try it, produce some records and run:
   #   docker compose kill -s KILL kafka
   #   docker compose --profile kafka up
-  #   docker compose logs kafka-recover kafka
-
-  # Runs once to set the volume's owner, which a new volume inherits from the first image that mounts it.
-  kafka-volume:
-    image: apache/kafka:4.4.0
+  #   docker compose logs kafka
+  copy-trimtab:
+    extends: { file: deploy/kafka/compose.yaml, service: copy-trimtab }
     profiles: [kafka]
-    restart: "no"
-    network_mode: none
-    entrypoint: ["true"]
-    volumes:
-      - kafka:/var/lib/kafka/data
-
-  # Runs to completion before the broker starts. A failure keeps the broker down for an operator to investigate: the
-  # broker would also fail on a log directory that recovery refuses.
-  kafka-recover:
-    <<: *trimtab
-    profiles: [kafka]
-    restart: "no"
-    # The broker's user. If --max-interval is reached, the next run or the broker does the remaining work.
-    user: "1000:1000"
-    network_mode: none
-    command: ["recover", "--properties", "/etc/kafka/server.properties", "--max-interval", "30m"]
-    configs:
-      - source: kafka
-        target: /etc/kafka/server.properties
-    environment:
-      OTEL_SDK_DISABLED: "true"
-    volumes:
-      - kafka:/var/lib/kafka/data
-    healthcheck:
-      disable: true
-    depends_on: !override
-      kafka-volume:
-        condition: service_completed_successfully
 
   kafka:
-    image: apache/kafka:4.4.0
+    extends: { file: deploy/kafka/compose.yaml, service: kafka }
     profiles: [kafka]
-    # A restart policy would bypass the recovery.
-    restart: "no"
-    environment:
-      KAFKA_HEAP_OPTS: -Xms256m -Xmx512m
-    configs:
-      - source: kafka
-        target: /mnt/shared/config/server.properties
-    volumes:
-      - kafka:/var/lib/kafka/data
-    ports:
-      - "127.0.0.1:9092:9092"
-    healthcheck:
-      test: ["CMD", "/opt/kafka/bin/kafka-broker-api-versions.sh", "--bootstrap-server", "127.0.0.1:19092"]
-      interval: 10s
-      timeout: 10s
-      retries: 18
-    depends_on:
-      kafka-recover:
-        condition: service_completed_successfully
 
   jaeger:
     image: jaegertracing/jaeger:2.13.0
@@ -366,24 +317,8 @@ configs:
     file: ./deploy/compose/trimtab.toml
   trimtab-hedwig:
     file: ./deploy/compose/hedwig.toml
-  # A combined broker and controller. Both the broker and the recovery read this file.
   kafka:
-    content: |
-      process.roles=broker,controller
-      node.id=1
-      controller.quorum.voters=1@localhost:9093
-      listeners=HOST://:9092,CONTROLLER://:9093,INSIDE://:19092
-      advertised.listeners=HOST://localhost:9092,INSIDE://kafka:19092
-      listener.security.protocol.map=HOST:PLAINTEXT,CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT
-      controller.listener.names=CONTROLLER
-      inter.broker.listener.name=INSIDE
-      # A subdirectory of the mount point, so that truncated data can be saved next to it.
-      log.dirs=/var/lib/kafka/data/logs
-      offsets.topic.replication.factor=1
-      transaction.state.log.replication.factor=1
-      transaction.state.log.min.isr=1
-      share.coordinator.state.topic.replication.factor=1
-      share.coordinator.state.topic.min.isr=1
+    file: ./deploy/kafka/server.properties
 
 secrets:
   decider.seed:
@@ -398,6 +333,7 @@ volumes:
   zookeeper:
   bookkeeper:
   kafka:
+  trimtab-binary:
   hedwig-zookeeper:
   hedwig-bookie:
   trimtab-hedwig:

@@ -73,24 +73,26 @@ fn container(pod: &Value) -> &Value {
     container
 }
 
+pub(super) fn schema() -> Value {
+    serde_json::from_str(&read("tests/data/kubernetes.schema.json")).unwrap()
+}
+
+/// Validates against the document's kind alone, so that errors name the invalid field.
+pub(super) fn schema_errors(schema: &Value, document: &Value) -> Vec<String> {
+    let mut definitions = schema["$defs"].as_object().unwrap().iter();
+    let found = definitions.find(|(_, def)| def["properties"]["kind"]["const"] == text(&document["kind"]));
+    let (name, _) = found.unwrap_or_else(|| panic!("no schema of {}", document["kind"]));
+    let mut schema = schema.clone();
+    schema.as_object_mut().unwrap().remove("oneOf");
+    schema["$ref"] = format!("#/$defs/{name}").into();
+    let validator = jsonschema::draft202012::new(&schema).unwrap();
+    validator.iter_errors(document).map(|e| format!("{}: {e}", e.instance_path())).collect()
+}
+
 #[test]
 fn each_document_fits_the_schema_of_its_kind() {
-    let schema: Value = serde_json::from_str(&read("tests/data/kubernetes.schema.json")).unwrap();
-    let kinds: BTreeMap<&str, String> = schema["$defs"]
-        .as_object()
-        .unwrap()
-        .iter()
-        .filter_map(|(name, def)| Some((def["properties"]["kind"]["const"].as_str()?, name.clone())))
-        .collect();
-    let check = |document: &Value| -> Vec<String> {
-        let def = kinds.get(text(&document["kind"])).unwrap_or_else(|| panic!("no schema of {}", document["kind"]));
-        // Validates against this kind alone, so that errors name the invalid field.
-        let mut schema = schema.clone();
-        schema.as_object_mut().unwrap().remove("oneOf");
-        schema["$ref"] = format!("#/$defs/{def}").into();
-        let validator = jsonschema::draft202012::new(&schema).unwrap();
-        validator.iter_errors(document).map(|e| format!("{}: {e}", e.instance_path())).collect()
-    };
+    let schema = schema();
+    let check = |document: &Value| schema_errors(&schema, document);
     let mut names = BTreeSet::new();
     for (file, document) in DOCUMENTS.iter() {
         let name = text(&document["metadata"]["name"]);

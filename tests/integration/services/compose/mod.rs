@@ -1,6 +1,7 @@
 //! The deployment files: docker-compose.yml (validated by Compose itself), the Kubernetes manifests and the systemd
 //! units.
 
+mod kafka;
 mod kubernetes;
 mod systemd;
 
@@ -77,8 +78,8 @@ fn services_are_pinned_health_checked_and_bound_to_loopback() {
             let (_, tag) = image.rsplit_once(':').unwrap_or_else(|| panic!("{name} has no tag"));
             assert!(tag.starts_with(|c: char| c.is_ascii_digit()), "{name}: {image}");
         }
-        // 3 services run to completion, and the Jaeger image has no tool for a health check.
-        if !["pulsar-init", "kafka-volume", "kafka-recover", "jaeger"].contains(&name.as_str()) {
+        // 2 services run to completion, and the Jaeger image has no tool for a health check.
+        if !["pulsar-init", "copy-trimtab", "jaeger"].contains(&name.as_str()) {
             assert!(service["healthcheck"]["test"].is_array(), "{name} has no health check");
         }
         for port in service["ports"].as_array().into_iter().flatten() {
@@ -90,65 +91,12 @@ fn services_are_pinned_health_checked_and_bound_to_loopback() {
     }
 }
 
-/// The properties that the Compose file gives to Kafka and to the recovery.
-fn kafka_properties() -> String {
-    let out = compose(&file(), &["--profile", "*", "config", "--format", "json"]);
-    let all: Value = serde_json::from_slice(&out.stdout).unwrap();
-    all["configs"]["kafka"]["content"].as_str().unwrap().to_owned()
-}
-
-#[test]
-#[ignore = "needs python3 with pip"]
-fn kafka_starts_only_after_log_directory_recovery() {
-    let all: BTreeMap<String, Value> = services().into_iter().collect();
-    let (volume, recover, kafka) = (&all["kafka-volume"], &all["kafka-recover"], &all["kafka"]);
-    let ended = "service_completed_successfully";
-    assert_eq!(kafka["depends_on"].as_object().unwrap().len(), 1);
-    assert_eq!(kafka["depends_on"]["kafka-recover"]["condition"], ended);
-    assert_eq!(
-        recover["depends_on"].as_object().unwrap().len(),
-        1,
-        "the recovery depends on no service that may be down"
-    );
-    assert_eq!(recover["depends_on"]["kafka-volume"]["condition"], ended);
-    // A restart policy would start the broker past the recovery.
-    for service in [volume, recover, kafka] {
-        assert_eq!(service["restart"], "no");
-    }
-    assert_eq!((&recover["image"], &recover["user"]), (&"trimtab".into(), &"1000:1000".into()));
-    let mount = |service: &Value| service["volumes"][0].clone();
-    assert_eq!(mount(recover), mount(kafka), "the same volume in the same place");
-    assert_eq!(mount(volume), mount(kafka));
-    // Both read the same properties.
-    let config = |service: &Value| service["configs"][0]["source"].clone();
-    assert_eq!((config(recover), config(kafka)), ("kafka".into(), "kafka".into()));
-    let at = recover["configs"][0]["target"].as_str().unwrap();
-    let command: Vec<&str> = recover["command"].as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect();
-    assert!(command.windows(2).any(|pair| pair == ["--properties", at]), "{command:?}");
-    // The log directory is below the mount point, which leaves space next to it for truncated data.
-    let properties = kafka_properties();
-    let dirs = trimtab_recovery::Properties::parse(&properties).log_dirs();
-    let target = mount(kafka)["target"].as_str().unwrap().to_owned();
-    assert!(!dirs.is_empty() && dirs.iter().all(|dir| dir.parent() == Some(Path::new(&target))), "{dirs:?}");
-    // An unused volume must not prevent the broker from starting.
-    let directory = tempfile::tempdir().unwrap();
-    let own = directory.path().join("server.properties");
-    std::fs::write(&own, properties.replace(&target, &directory.path().display().to_string())).unwrap();
-    let mut words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-    for word in words.iter_mut().filter(|word| *word == at) {
-        *word = own.display().to_string();
-    }
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let ended = trimtab_tests::trimtab::run(directory.path(), &words).exits(0);
-    assert!(ended.out.contains("nothing to do"), "{ended:?}");
-}
-
 /// Kills a real broker that has the Compose settings, recovers its log directory and restarts it.
 #[test]
 #[ignore = "needs Kafka, python3 with pip"]
 fn a_broker_with_compose_settings_is_recovered_before_it_starts() {
     use trimtab_tests::kafka::KafkaRig;
-    let properties = kafka_properties();
+    let properties = kafka::recipe("server.properties");
     let mut builder = KafkaRig::builder();
     // The rig supplies its own addresses and directories.
     let own = ["listener", "advertised", "controller.", "inter.broker", "log.dirs", "#"];
