@@ -6,6 +6,8 @@ use trimtab_events::Event;
 #[cfg(feature = "nats")]
 pub use crate::jetstream::records::NatsRecords;
 #[cfg(feature = "nats")]
+pub use crate::jetstream::recovery::prepare_recovery;
+#[cfg(feature = "nats")]
 pub use crate::jetstream::usage::{StreamUsage, Usage, read_usage};
 
 /// Takes records to the audit worker of a deployment.

@@ -34,6 +34,7 @@ mod publish;
 mod pull;
 mod queues;
 pub(crate) mod records;
+pub(crate) mod recovery;
 mod registry;
 mod results;
 mod servers;

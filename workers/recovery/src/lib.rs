@@ -15,6 +15,8 @@
 //! To embed trimtab in a program, use `trimtab::api`. This crate keeps its released items for compatibility.
 
 mod compat;
+#[doc(hidden)]
+pub mod internal;
 mod job;
 mod lane;
 mod offers;

@@ -23,7 +23,7 @@ use crate::verifier::{POLL_INTERVAL, Permit, SegmentVerifier};
 /// The timeout for publishing one offer.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long all segments are verified locally after the bus has failed.
-const BUS_PAUSE: Duration = Duration::from_secs(30);
+pub(crate) const BUS_PAUSE: Duration = Duration::from_secs(30);
 /// Side files usually share the log directory's disk, so no segment is offered when it has less free space than this.
 const MIN_FREE_BYTES: u64 = 256 << 20;
 
@@ -44,6 +44,8 @@ enum PublishError {
     Bus(#[from] BusError),
     #[error("the bus did not answer within {} s", response_timeout(PUBLISH_TIMEOUT).as_secs())]
     Timeout,
+    #[error("the connection to the bus is lost")]
+    Disconnected,
 }
 
 impl SegmentVerifier {
@@ -118,9 +120,14 @@ impl SegmentVerifier {
             RecoverySegment { void_after_ms, ..segment.clone() },
         );
         let published = event.map_err(PublishError::from).and_then(|event| {
-            let publish =
-                async { tokio::time::timeout(response_timeout(PUBLISH_TIMEOUT), remote.bus.publish(&event)).await };
-            remote.runtime.block_on(publish).map_err(|_| PublishError::Timeout)??;
+            remote.runtime.block_on(async {
+                tokio::select! {
+                    result = tokio::time::timeout(response_timeout(PUBLISH_TIMEOUT), remote.bus.publish(&event)) => {
+                        result.map_err(|_| PublishError::Timeout)
+                    }
+                    () = self.bus_lost.notified() => Err(PublishError::Disconnected),
+                }
+            })??;
             Ok(())
         });
         if let Err(why) = published {

@@ -29,17 +29,21 @@ pub(crate) struct Offer {
     /// When `bytes` last grew.
     pub(crate) last_progress: Instant,
     pub(crate) answer: Option<RecoveryReport>,
+    /// The connection to the bus was lost after the offer was made.
+    pub(crate) is_unreachable: bool,
 }
 
 impl Offer {
     pub(crate) fn new() -> Offer {
         let now = Instant::now();
-        Offer { started: false, last_heartbeat: now, bytes: 0, last_progress: now, answer: None }
+        Offer { started: false, last_heartbeat: now, bytes: 0, last_progress: now, answer: None, is_unreachable: false }
     }
 
-    /// Whether the worker has stopped sending heartbeats or making progress.
+    /// Whether the worker has stopped sending heartbeats or making progress, or its heartbeats cannot arrive.
     pub(crate) fn has_timed_out(&self, options: &RemoteOptions) -> bool {
-        self.last_heartbeat.elapsed() > options.silence || self.last_progress.elapsed() > options.stalled
+        self.is_unreachable
+            || self.last_heartbeat.elapsed() > options.silence
+            || self.last_progress.elapsed() > options.stalled
     }
 }
 

@@ -31,6 +31,8 @@ pub struct SegmentVerifier {
     pub(crate) state: Mutex<Schedule>,
     /// Notified when `state` changes.
     pub(crate) changed: Condvar,
+    /// Ends the wait for offers that are being published.
+    pub(crate) bus_lost: tokio::sync::Notify,
     pub(crate) verified_by_workers: AtomicU64,
     pub(crate) traces: Mutex<HashMap<(PathBuf, String), String>>,
 }
@@ -50,8 +52,8 @@ impl Drop for Permit<'_> {
 impl SegmentVerifier {
     /// Creates a verifier with a number of local threads and, optionally, remote workers.
     pub fn new(local_threads: usize, remote: Option<RemoteWorkers>, metrics: Arc<RecoveryMetrics>) -> SegmentVerifier {
-        let (state, changed, verified_by_workers, traces) = Default::default();
-        SegmentVerifier { local_threads, remote, metrics, state, changed, verified_by_workers, traces }
+        let (state, changed, bus_lost, verified_by_workers, traces) = Default::default();
+        SegmentVerifier { local_threads, remote, metrics, state, changed, bus_lost, verified_by_workers, traces }
     }
 
     /// The number of segments that workers have verified.

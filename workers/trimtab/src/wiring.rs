@@ -95,6 +95,18 @@ pub(crate) struct Backends {
 }
 
 impl Backends {
+    /// For `recover` and `recovery`, which open the bus without `nats.create` and pass its value as `create`.
+    pub(crate) async fn prepare_recovery(&self, role: trimtab_bus::Role, create: bool) -> anyhow::Result<()> {
+        #[cfg(feature = "nats")]
+        if let Some(nats) = &self.nats {
+            let bucket = (role == trimtab_bus::Role::Finisher).then_some(trimtab_recovery_worker::BUCKET);
+            trimtab_bus::internal::prepare_recovery(nats, role, bucket, create).await?;
+        }
+        #[cfg(not(feature = "nats"))]
+        let _ = (role, create);
+        Ok(())
+    }
+
     /// The same store, with the queues of one target.
     pub(crate) fn for_target(&self, config: &ProcessConfig) -> Backends {
         #[cfg(feature = "nats")]

@@ -68,7 +68,7 @@ impl JetStream {
             settings,
         };
         if bus.settings.options.create {
-            bus.setup().await?;
+            bus.link.creating(bus.setup()).await?;
         }
         Ok(bus)
     }

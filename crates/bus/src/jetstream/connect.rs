@@ -26,6 +26,7 @@ const TLS_ADVICE: [(&str, &str); 3] = [
     ("InvalidContentType", "if the server has no TLS, remove the TLS settings"),
     ("invalid peer certificate", "check the host name, and give the server's CA with --tlsca or ca_file"),
 ];
+const PERMISSION_ADVICE: &str = "give this user the permission, or use the user of another role";
 const LOGIN_ADVICE: &str = "check user, password or key. A login is given as user:password@ or token@ in the address, \
                             with --creds, --nkey or --context, or in the configuration";
 
@@ -36,13 +37,23 @@ pub(crate) struct ConnectionHealth {
     pub(crate) connections: watch::Sender<u64>,
     refusals: Mutex<VecDeque<(Instant, String)>>,
     refused: Notify,
+    /// The prefix of the subjects on which this connection receives replies.
+    inbox_prefix: String,
+    /// The server's error, if it has denied this connection the subscription to those subjects.
+    inbox_denial: watch::Sender<Option<String>>,
 }
 
 impl ConnectionHealth {
+    fn new(options: &NatsOptions) -> ConnectionHealth {
+        let inbox_prefix = options.inbox_prefix.clone().unwrap_or_else(|| "_INBOX".to_owned());
+        ConnectionHealth { inbox_prefix, ..ConnectionHealth::default() }
+    }
+
     fn record_event(&self, event: &ClientEvent) {
         match event {
             ClientEvent::Connected => {
                 tracing::info!("connected to NATS");
+                self.inbox_denial.send_replace(None);
                 self.connections.send_modify(|count| *count += 1);
             }
             ClientEvent::ServerError(error) => {
@@ -56,6 +67,9 @@ impl ConnectionHealth {
                     tracing::error!(%error, "NATS reported an error");
                 }
                 if let ServerError::Other(text) = error {
+                    if text.contains(&format!("for Subscription to \"{}.", self.inbox_prefix)) {
+                        self.inbox_denial.send_replace(Some(text.clone()));
+                    }
                     let mut refusals = self.refusals.lock();
                     refusals.push_back((Instant::now(), text.clone()));
                     if refusals.len() > MAX_REFUSALS {
@@ -87,7 +101,20 @@ impl ConnectionHealth {
         let subject = format!("\"{}\"", subject.to_lowercase());
         let refusals = self.refusals.lock();
         let found = refusals.iter().rev().find(|(at, text)| *at >= since && text.to_lowercase().contains(&subject));
-        found.map(|(_, text)| format!("{text}; give this user the permission, or use the user of another role"))
+        found.map(|(_, text)| format!("{text}; {PERMISSION_ADVICE}"))
+    }
+
+    /// The server's text of the [refusal](Self::refusal) that `why` reports, if it is one since `since`.
+    pub(super) fn denial_behind(&self, why: &str, since: Instant) -> Option<String> {
+        let refusals = self.refusals.lock();
+        let found = refusals.iter().find(|(at, text)| *at >= since && why == format!("{text}; {PERMISSION_ADVICE}"));
+        found.map(|(_, text)| text.clone())
+    }
+
+    /// Returns the server's error once it has denied the subscription to replies. Every request then times out.
+    pub(super) async fn wait_for_inbox_denial(&self) -> String {
+        let mut denial = self.inbox_denial.subscribe();
+        denial.wait_for(Option::is_some).await.ok().and_then(|text| text.clone()).unwrap_or_default()
     }
 }
 
@@ -129,7 +156,7 @@ impl Connection {
         let (what, addresses) = (options.connect_description(), servers::parse(options)?);
         let mut tls_first = settings.tls_first;
         loop {
-            let health = Arc::new(ConnectionHealth::default());
+            let health = Arc::new(ConnectionHealth::new(options));
             let connect = Connection::client_options(options, Arc::clone(&health), &what).await?;
             let connect = if tls_first { connect.tls_first() } else { connect };
             match connect.max_reconnects(options.brief.then_some(addresses.len())).connect(addresses.clone()).await {

@@ -198,7 +198,8 @@ impl KvStore {
         if !self.inner.create || self.inner.ready.lock().contains(bucket) {
             return Ok(());
         }
-        ensure_stream(&self.inner.link, &self.config(bucket), true, false).await?;
+        let link = &self.inner.link;
+        link.creating(async { Ok(ensure_stream(link, &self.config(bucket), true, false).await?) }).await?;
         self.inner.ready.lock().insert(bucket.to_owned());
         Ok(())
     }

@@ -24,6 +24,11 @@ const NO_SUITABLE_PEERS: u64 = 10005;
 
 const STREAM_NOT_FOUND: u64 = 10_059;
 
+const INBOX_ADVICE: &str = "set nats.inbox_prefix (or TRIMTAB_NATS__INBOX_PREFIX) to the prefix on which this user may \
+                            receive replies; for the users of deploy/nats, that is _INBOX_ and the user's name";
+const CREATE_ADVICE: &str = "this user may not set up the bus; run `trimtab nats setup` as one that may, and set \
+                             nats.create = false (or TRIMTAB_NATS__CREATE=false) for this one";
+
 pub(super) fn is_absent(error: &ApiError) -> bool {
     error.error_code().0 == STREAM_NOT_FOUND
 }
@@ -100,7 +105,13 @@ impl Link {
         let started = Instant::now();
         let mut delay = Duration::from_millis(50);
         loop {
-            let why = match self.context.request::<_, _, Response<T>>(subject.to_owned(), request).await {
+            let reply = tokio::select! {
+                reply = self.context.request::<_, _, Response<T>>(subject.to_owned(), request) => reply,
+                denial = self.health.wait_for_inbox_denial() => {
+                    return Err(refused(what, format!("{denial}; {INBOX_ADVICE}")));
+                }
+            };
+            let why = match reply {
                 Ok(Response::Ok(answer)) => return Ok(Ok(answer)),
                 Ok(Response::Err { error })
                     if error.error_code().0 == NO_SUITABLE_PEERS && started.elapsed() <= RETRY_TIMEOUT =>
@@ -117,6 +128,18 @@ impl Link {
             tokio::time::sleep(delay).await;
             delay = (delay * 2).min(Duration::from_secs(2));
         }
+    }
+
+    /// Runs a step that only `nats.create` causes. If it is denied, the fix is that setting, not a wider permission.
+    pub(super) async fn creating<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {
+        let started = Instant::now();
+        step.await.map_err(|error| match &error {
+            BusError::Refused { what, why } => match self.health.denial_behind(why, started) {
+                Some(denial) => refused(what, format!("{denial}; {CREATE_ADVICE}")),
+                None => error,
+            },
+            _ => error,
+        })
     }
 
     /// The permission error for an API call, if the server has sent one.

@@ -58,7 +58,7 @@ async fn read_stream(link: &Link, stream: String, role: Option<Role>) -> Result<
 }
 
 /// Returns as soon as the server has denied `call`. The request itself would wait for its timeout.
-async fn denial(link: &Link, call: String, since: Instant) -> String {
+pub(super) async fn denial(link: &Link, call: String, since: Instant) -> String {
     loop {
         if let Some(why) = link.denial(&call, since) {
             return why;

@@ -5,3 +5,4 @@ mod bad_reports;
 mod fixture;
 mod in_process;
 mod nats;
+mod shipped_users;

@@ -3,6 +3,7 @@
 //! Recovery runs in this process; with --nats, workers also verify segments. Progress goes to standard error (bars on a
 //! terminal, plain lines otherwise), and the result to standard output.
 
+mod connection;
 mod copy_binary;
 mod options;
 mod output;
@@ -76,6 +77,9 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let over = workers.as_ref().map(Workers::over_bus);
     let segments = Arc::new(SegmentVerifier::new(options.threads, over, metrics.clone()));
     let listening = tokio::spawn(segments.clone().listen(ended.clone()).boxed());
+    if let Some(workers) = &workers {
+        tokio::spawn(ended.clone().run_until_cancelled_owned(workers.watch_connection(segments.clone())).boxed());
+    }
     let run = Run {
         id: uuid::Uuid::now_v7(),
         host: wiring::host_name(),
@@ -117,21 +121,20 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     } else {
         print_report(&report);
     }
-    // Publish progress and outcomes concurrently, because the broker is waiting to start.
     let progress = async {
         if let Some(reporter) = reporter.and_then(Arc::into_inner) {
             reporter.end(&report, response_timeout(FINAL_PROGRESS_TIMEOUT)).await;
         }
     };
-    let outcomes = async {
-        if let Some(workers) = workers {
+    match workers {
+        Some(workers) => {
             if !json {
                 println!("{} verified by workers", count(segments.verified_by_workers(), "segment"));
             }
-            workers.finish(&report, &run, &segments).await;
+            workers.finish(&report, &run, &segments, progress).await;
         }
-    };
-    tokio::join!(progress, outcomes);
+        None => progress.await,
+    }
     Ok(exit_code(report.outcome))
 }
 

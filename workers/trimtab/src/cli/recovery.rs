@@ -13,7 +13,7 @@ use super::args::RecoveryArgs;
 use super::deployment::{Deployment, ProcessKind, ProcessStatus};
 use super::{Context, Exit, roles};
 use crate::config::types::apply_flag;
-use crate::error::{Usage, describe_error};
+use crate::error::{Usage, describe_error, unless_stopped};
 use crate::wiring;
 
 /// Runs the worker until the process is stopped.
@@ -49,7 +49,9 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let signer = roles::signer(&config, "recovery worker")?;
     let instance = args.name.clone().unwrap_or_else(wiring::instance_name);
     let signing_keys = vec![signer.public_key()];
+    let create = std::mem::take(&mut config.nats.create);
     let deployment = Deployment::open(context, vec![config], instance).await?;
+    unless_stopped(&context.stop, deployment.root.backends.prepare_recovery(Role::Recovery, create)).await?;
     drop(watchdog);
     let process = &deployment.root;
     let parts = Arc::new(RecoveryParts {

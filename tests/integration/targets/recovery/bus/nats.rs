@@ -204,6 +204,10 @@ fn recovery_completes_locally_after_nats_crashes() {
     hold.release();
     let ended = running.wait().exits(0);
     assert!(ended.err.contains("cannot send the recovery outcomes to the audit log"), "{ended:?}");
+    assert!(
+        ended.err.contains("the connection to NATS is lost") && !ended.err.contains("publishing timed out"),
+        "{ended:?}"
+    );
     assert_eq!(differences(&fixture.twin, &fixture.dir), Vec::<String>::new());
 }
 

@@ -1,18 +1,22 @@
 //! Connects `recover` to the recovery workers and the audit worker, over NATS.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures::{StreamExt, TryStreamExt};
+use trimtab_bus::Role;
 use trimtab_events::{Event, Trace};
 use trimtab_recovery::{DirReport, Options, PartitionReport, RunReport, check_outside_log_dirs};
+use trimtab_recovery_worker::internal::take_back_offers;
 use trimtab_recovery_worker::{LogDirLane, RemoteOptions, RemoteWorkers, Run, SegmentVerifier, outcomes, this_host};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::source;
 use trimtab_target_api::internal::response_timeout;
 
+use super::connection;
 use crate::cli::args::{RecoverArgs, SharedArgs};
 use crate::cli::{Context, roles};
 use crate::config::types::apply_flag;
@@ -71,9 +75,13 @@ impl Workers {
             }
         };
         let instance = wiring::instance_name();
-        let connected =
-            tokio::time::timeout(response_timeout(CONNECT_TIMEOUT), wiring::open_backends(&config, &instance)).await;
-        match connected {
+        let create = std::mem::take(&mut config.nats.create);
+        let connect = async {
+            let backends = wiring::open_backends(&config, &instance).await?;
+            backends.prepare_recovery(Role::Finisher, create).await?;
+            anyhow::Ok(backends)
+        };
+        match tokio::time::timeout(response_timeout(CONNECT_TIMEOUT), connect).await {
             Ok(Ok(backends)) => Ok(Some(Workers { backends, lanes, trusted, signer, instance })),
             Ok(Err(error)) if error.downcast_ref::<Usage>().is_some() => Err(error),
             Ok(Err(error)) => {
@@ -99,19 +107,47 @@ impl Workers {
         }
     }
 
-    /// Publishes the outcomes and removes temporary files. Recovery is over, so nothing here changes its result.
-    pub(super) async fn finish(self, report: &RunReport, run: &Run, segments: &SegmentVerifier) {
+    /// Keeps the verifier from waiting for workers while NATS is gone. Never returns.
+    pub(super) fn watch_connection(&self, segments: Arc<SegmentVerifier>) -> impl Future<Output = ()> + use<> {
+        let backends = self.backends.clone();
+        async move {
+            loop {
+                connection::lost(&backends).await;
+                take_back_offers(&segments);
+            }
+        }
+    }
+
+    /// Removes temporary files, and publishes the outcomes concurrently with `progress`, because the broker is waiting
+    /// to start. Recovery is over, so nothing here changes its result.
+    pub(super) async fn finish(
+        self,
+        report: &RunReport,
+        run: &Run,
+        segments: &SegmentVerifier,
+        progress: impl Future<Output = ()>,
+    ) {
         for lane in &self.lanes {
             lane.clean();
         }
-        if !report.check
-            && let Err(error) = self.publish_outcomes(report, run, segments).await
+        let outcomes = async {
+            if !report.check {
+                self.publish_outcomes(report, run, segments).await?;
+            }
+            #[cfg(feature = "nats")]
+            if let Some(nats) = &self.backends.nats {
+                let _ = nats.flush().await;
+            }
+            anyhow::Ok(())
+        };
+        let published = tokio::select! {
+            (published, ()) = futures::future::join(outcomes, progress) => published,
+            () = connection::lost(&self.backends) => Err(anyhow::anyhow!("the connection to NATS is lost")),
+        };
+        if let Err(error) = published
+            && !report.check
         {
             tracing::warn!(error = describe_error(&error), "cannot send the recovery outcomes to the audit log");
-        }
-        #[cfg(feature = "nats")]
-        if let Some(nats) = &self.backends.nats {
-            let _ = nats.flush().await;
         }
     }
 
