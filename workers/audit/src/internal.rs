@@ -8,6 +8,8 @@ use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, target_of};
 use trimtab_runtime::journal::{self, JournalError, Record};
 
 pub use crate::received::{entry_for_record, remove_copies};
+use crate::released::Moves;
+pub use crate::released::Released;
 pub use crate::search::{Found, find_records, is_cause, sources_of};
 
 /// The status of an action that has an intent but no outcome. Released JSON value.
@@ -25,6 +27,8 @@ pub struct Action {
     pub verdict: String,
     pub status: String,
     pub freed: u64,
+    /// Only for a finished Hedwig move.
+    pub released: Option<Released>,
     /// `None` if it is unknown.
     pub bytes: Option<i64>,
     /// The reason with the storage totals, if the outcome has it.
@@ -36,9 +40,11 @@ pub struct Action {
 
 /// The actions whose subject contains `text`, in the order in which they started.
 pub fn list_actions(files: &[PathBuf], text: &str) -> Result<Vec<Action>, JournalError> {
-    let mut by_id = BTreeMap::new();
+    let (mut by_id, mut moves) = (BTreeMap::new(), Moves::default());
     for file in files {
         journal::read(file, |record| {
+            // A move can depend on others, whose subjects do not contain `text`.
+            moves.add(&record);
             let scan = match AuditEvent::of(&record) {
                 _ if !record.subject.contains(text) => return,
                 event @ (AuditEvent::Intent(_) | AuditEvent::Outcome(_)) => event.scan().unwrap_or_default().to_owned(),
@@ -52,7 +58,11 @@ pub fn list_actions(files: &[PathBuf], text: &str) -> Result<Vec<Action>, Journa
     }
     let mut actions = Vec::from_iter(by_id);
     actions.sort_by_key(|(_, (started_ms, _))| *started_ms);
-    Ok(actions.into_iter().map(|((decision, scan), (_, action))| Action { decision, scan, ..action }).collect())
+    let actions = actions.into_iter().map(|((decision, scan), (_, action))| {
+        let released = moves.released_by(&scan, &action.subject).filter(|_| action.verdict == "consume");
+        Action { decision, scan, released, ..action }
+    });
+    Ok(actions.collect())
 }
 
 impl Action {

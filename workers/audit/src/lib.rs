@@ -17,6 +17,7 @@ mod entry;
 pub mod internal;
 pub mod notify;
 mod received;
+mod released;
 mod search;
 mod worker;
 

@@ -305,6 +305,11 @@ impl HedwigAct {
     async fn wait_for_stable_owner(&self, request: &Move<'_>) -> Step<(HubAddress, bool)> {
         let mut found = self.inventory.ownership(request.topic).await?;
         if !self.inventory.committed_before(found.changed_zxid, self.options.settle) {
+            tracing::info!(
+                topic = self.inventory.settings().subject(request.topic),
+                "waiting {} s (hedwig.settle) to see that the topic's owner does not change",
+                self.options.settle.as_secs_f32()
+            );
             sleep(self.options.settle).await;
             let again = self.inventory.ownership(request.topic).await?;
             if again != found {

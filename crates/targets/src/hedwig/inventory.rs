@@ -23,6 +23,8 @@ use trimtab_target_api::{Class, Finding, Result, TargetError, ZK_RIGHTS};
 const SUBSCRIBER_WINDOW: usize = 16;
 /// Shards per region. A topic's shard depends only on the first segment of its name, so it is stable.
 const SHARDS: u64 = 64;
+/// The most nodes that are examined to suggest another region.
+const MAX_LISTED_REGIONS: usize = 100;
 
 /// The Hedwig release that created the region's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,12 +78,39 @@ impl HedwigInventory {
             if self.zk.stat(&format!("{root}/topics")).await?.is_some() {
                 return Ok(Release::Old);
             }
-            let why = "no Hedwig region found; check the address, zk_prefix and region";
-            return Err(error(Class::Invalid, why.to_owned()));
+            return Err(error(Class::Invalid, self.describe_missing_region().await));
         };
         let layout = znodes::layout(&value).map_err(|e| error(Class::Invalid, e.to_string()))?;
         layout.check_supported().map_err(|e| error(Class::Refused, e.to_string()))?;
         Ok(Release::Present)
+    }
+
+    /// The cause and the next step if the configured region does not exist.
+    async fn describe_missing_region(&self) -> String {
+        let Settings { prefix, region, .. } = &self.settings;
+        let advice = match self.list_regions().await {
+            Ok(regions) if regions.is_empty() => {
+                format!("there is none below {prefix}, so check the address and hedwig.prefix (the hubs' zk_prefix)")
+            }
+            Ok(regions) => format!("set hedwig.region (or TRIMTAB_HEDWIG__REGION) to one of: {}", regions.join(", ")),
+            Err(e) => format!("check the address, hedwig.prefix and hedwig.region; the other regions are unknown: {e}"),
+        };
+        format!("no Hedwig region {region:?} found; {advice}")
+    }
+
+    /// The children of the prefix that have topics.
+    async fn list_regions(&self) -> Result<Vec<String>> {
+        let prefix = self.settings.prefix.trim_end_matches('/');
+        let mut names = self.zk.children(if prefix.is_empty() { "/" } else { prefix }).await?.unwrap_or_default();
+        names.sort();
+        let mut regions = Vec::new();
+        // A wrong prefix can have any number of children.
+        for name in names.into_iter().take(MAX_LISTED_REGIONS) {
+            if self.zk.stat(&format!("{prefix}/{name}/topics")).await?.is_some() {
+                regions.push(name);
+            }
+        }
+        Ok(regions)
     }
 
     /// The hubs that are registered now.
@@ -277,10 +306,10 @@ impl Inventory for HedwigInventory {
         async move {
             // The creation zxid and time of the region's node identify the region under any address.
             let root = self.settings.root();
-            let node = self.zk.stat(&root).await?.ok_or_else(|| {
-                let why = "the node does not exist; check the address, zk_prefix and region";
-                TargetError::new(Class::Invalid, format!("reading {root} in ZooKeeper"), why)
-            })?;
+            let Some(node) = self.zk.stat(&root).await? else {
+                let why = self.describe_missing_region().await;
+                return Err(TargetError::new(Class::Invalid, format!("reading {root} in ZooKeeper"), why));
+            };
             Ok(format!("hedwig {:x}@{}", node.created_zxid, node.created_ms))
         }
         .boxed()

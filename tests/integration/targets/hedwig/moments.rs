@@ -53,7 +53,9 @@ pub(super) fn signal_ends_the_wait_for_a_stable_owner(rig: &HedwigRig) {
     let plan = || run(state, &[&["plan", "--remember", "--output", "json"][..], &options].concat()).exits(0).json();
     eventually!("a due move", plan(), |plan| plan["totals"]["proposed"]["acts"] == 1);
     let mut process = start("run", state, &[&["run", "--apply"][..], &options].concat(), &[]).unwrap();
-    process.wait_until(|| count_intents(state) == 1).unwrap();
+    let log = process.log().to_owned();
+    process.wait_until(|| std::fs::read_to_string(&log).unwrap().contains("waiting 3600 s (hedwig.settle)")).unwrap();
+    assert_eq!(count_intents(state), 1);
     interrupt(&mut process).unwrap();
     let (code, output) = finish(process).unwrap();
     assert!(

@@ -53,7 +53,10 @@ pub(super) fn stale_subscriber_is_found_marked_and_moved(rig: &HedwigRig, state:
     let run_apply = || {
         let ended = spans.run(state, &[&["run", "--apply"][..], &target].concat());
         assert!([0, 4].contains(&ended.code), "{ended:?}");
+        ended
     };
+    let default_region = run(elsewhere.path(), &["plan", "--from", &from]);
+    assert!(default_region.err.contains(&format!("to one of: {REGION}")), "{default_region:?}");
     let subject = |topic: &str| format!("hedwig://{REGION}/{topic}?subscription=idle");
     let before = client.show("cli-t1").unwrap();
     for _ in 0..2 {
@@ -62,7 +65,11 @@ pub(super) fn stale_subscriber_is_found_marked_and_moved(rig: &HedwigRig, state:
         // Elapsed time is the input: the subscription must become stale.
         let_pass(Duration::from_millis(1500));
     }
-    run_apply();
+    let marked = run_apply().out;
+    assert!(
+        marked.lines().any(|line| line.starts_with("4 subscribers marked as stale; nothing was freed")),
+        "{marked}"
+    );
     assert_eq!(verdicts(state, &subject("cli-t1")), [("mark".to_owned(), "done".to_owned())]);
     assert_eq!(client.show("cli-t1").unwrap(), before, "a mark must not change the topic");
     // The webhook receives a short notification.
@@ -74,6 +81,10 @@ pub(super) fn stale_subscriber_is_found_marked_and_moved(rig: &HedwigRig, state:
     // Elapsed time is the input: the grace period must end.
     let_pass(Duration::from_secs(3));
     run_apply();
+    let released = before.ledgers.len() - 1;
+    let list = |format| run(state, &["audit", "list", "--subject", "cli-t1", "--output", format]).exits(0).out;
+    assert!(released > 0 && list("text").contains(&format!(" {released} released ")), "{}", list("text"));
+    assert!(list("json").contains(&format!("\"released\":{released}")), "{}", list("json"));
     spans.assert_calls(&["hedwig SUBSCRIBE", "hedwig CONSUME"]);
     for topic in ["cli-t1", "cli/t2"] {
         let acted = verdicts(state, &subject(topic));

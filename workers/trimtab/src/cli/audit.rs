@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
-use trimtab_audit::internal::{Found, IN_PROGRESS, find_records, is_cause, list_actions};
+use trimtab_audit::internal::{Found, IN_PROGRESS, Released, find_records, is_cause, list_actions};
 use trimtab_bus::Role;
 use trimtab_events::internal::input::Input;
 use trimtab_events::internal::{count, show_freed};
@@ -78,11 +78,16 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
     let actions = list_actions(&files, args.subject.as_deref().unwrap_or_default())?;
     if context.json() {
         for action in &actions {
-            let line = json!({
+            let mut line = json!({
                 "decision": action.decision, "scan": action.scan, "at_ms": action.at_ms, "subject": action.subject,
                 "verdict": action.verdict, "status": action.status, "freed": action.freed, "freed_bytes": action.bytes,
                 "trace_id": action.trace_id, "executor": action.executor, "target": action.target,
             });
+            match action.released {
+                Some(Released::Ledgers(ledgers)) => line["released"] = json!(ledgers),
+                Some(Released::Unknown) => line["released"] = Value::Null,
+                None => {}
+            }
             println!("{line}");
         }
         return Ok(Exit::Done);
@@ -98,7 +103,14 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
         let bytes = bytes.unwrap_or_else(|| "unknown".to_owned());
         let (freed, bytes) = match Profile::of_subject(&action.subject).map(|system| system.storage) {
             _ if action.is_compaction => ("-".to_owned(), bytes),
-            Some(Storage::UnsizedLedgers) => (action.freed.to_string(), "unknown".to_owned()),
+            Some(Storage::UnsizedLedgers) => {
+                let ledgers = match action.released {
+                    Some(Released::Ledgers(ledgers)) => format!("{ledgers} released"),
+                    Some(Released::Unknown) => "unknown".to_owned(),
+                    None => action.freed.to_string(),
+                };
+                (ledgers, "unknown".to_owned())
+            }
             Some(Storage::Messages) => ("-".to_owned(), bytes),
             _ => (action.freed.to_string(), bytes),
         };

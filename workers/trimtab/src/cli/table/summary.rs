@@ -80,14 +80,16 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
 /// The outcomes of a scan's actions. `evaluated_all` is false if the scan may have missed actions.
 pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool, system: &Profile) -> String {
     let statuses: Vec<String> = tally.statuses.iter().map(|(status, n)| format!("{n} {status}")).collect();
-    let needs_none = evaluated_all && tally.problems.is_empty() && tally.announced == 0;
-    let none = if needs_none { "no action was needed" } else { "no action ran" };
-    let statuses = if statuses.is_empty() { none.to_owned() } else { statuses.join(", ") };
+    let marks = (tally.announced > 0).then(|| format!("{} marked as stale", count(tally.announced, system.subscriber)));
+    let none = if evaluated_all && tally.problems.is_empty() { "no action was needed" } else { "no action ran" };
     let acted = tally.statuses.keys().any(|status| status != "skipped");
-    let mut text = format!("{statuses}; {}", describe_freed(tally.ledgers, tally.bytes, acted, system));
-    if tally.announced > 0 {
-        text += &format!("\n{} marked as stale", count(tally.announced, system.subscriber));
-    }
+    let freed = describe_freed(tally.ledgers, tally.bytes, acted, system);
+    let mut text = match (statuses.is_empty(), marks) {
+        (true, Some(marks)) => format!("{marks}; {freed}"),
+        (true, None) => format!("{none}; {freed}"),
+        (false, Some(marks)) => format!("{}; {freed}\n{marks}", statuses.join(", ")),
+        (false, None) => format!("{}; {freed}", statuses.join(", ")),
+    };
     if !skipped.is_empty() {
         let counts: Vec<String> = skipped.iter().map(|(code, n)| format!("{n} {code}")).collect();
         text += &format!("\nSkipped: {}; `trimtab audit list` shows each action", counts.join(", "));
