@@ -20,6 +20,7 @@ use crate::control::Control;
 use crate::error::{Error, Result};
 use crate::file_names::base_offset;
 use crate::reader::{BatchReader, Step};
+use crate::tail::data_end;
 
 const BROKER_RESOURCE: i8 = 4;
 const TOPIC_RESOURCE: i8 = 2;
@@ -176,6 +177,7 @@ impl LogReader<'_> {
             file.read_exact_at(&mut bytes, at).map(|()| bytes).map_err(Error::io("read metadata", path))
         };
         let mut reader = BatchReader::new(&file, 0, size, true, self.control);
+        let is_active = matches!(role, FileRole::Segment { is_active: true, .. });
         // A snapshot starts and ends with a control batch.
         let mut has_footer = false;
         loop {
@@ -190,10 +192,12 @@ impl LogReader<'_> {
                     }
                 }
                 Step::End { torn: false } => (role == FileRole::Snapshot && !has_footer).then_some("no footer"),
-                Step::End { torn: true } if matches!(role, FileRole::Segment { is_active: true, .. }) => {
+                Step::End { torn: true } if is_active => {
                     has_all_records(&read(at, size - at)?).then_some("a wrong length field")
                 }
                 Step::End { torn: true } => Some("an incomplete batch"),
+                // After a power failure, an unfinished write can read as zeros.
+                Step::Corrupt(_) if is_active && data_end(path, at, self.control)? == at => None,
                 Step::Corrupt(corruption) => Some(corruption.text()),
             };
             return Ok(damage.map(|why| (at, why)));

@@ -159,6 +159,10 @@ impl Broker {
                 self.moving.insert(key);
             }
         }
+        // A migration that was rolled back can leave a metadata log that no longer describes the cluster.
+        if !self.dirs[0].is_kraft {
+            return;
+        }
         let Some(directory) = all().map(|dir| dir.path.join(METADATA_DIR)).find(|path| path.is_dir()) else { return };
         match ClusterSettings::read(&directory, self.node_id(), &self.control) {
             Ok(cluster) => {

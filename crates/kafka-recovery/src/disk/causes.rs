@@ -235,6 +235,13 @@ fn explain_log(usage: &mut Usage<'_>, log: &Log<'_>, retention: Retention, now_m
     let expired = find(&log.extent);
     let mut at = expired.reasons.len();
     usage.add_segments(Cause::Expired, &segments[..at], None);
+    if retention.ms.is_some() && at + 1 < segments.len() && log.has_padded_time_index(at) {
+        usage.warnings.push(format!(
+            "the time index of segment {} ends in zeros, so the broker would delete that segment early; run `trimtab \
+             recover` before the broker's next start",
+            segments[at].base
+        ));
+    }
     let replicated = Extent { high_watermark: i64::MAX, ..log.extent.clone() };
     let (cause, end, note) = match expired.blocked {
         Some(kept) if kept.reason == Kept::UNKNOWN => (Cause::Unknown, segments.len(), Some(kept)),

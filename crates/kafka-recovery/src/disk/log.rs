@@ -69,6 +69,13 @@ impl<'a> Log<'a> {
         Ok(if newest_ms < 0 { segment.modified_ms } else { newest_ms })
     }
 
+    /// Whether the broker would trust a time index that reads as 1970, and delete the segment.
+    pub(super) fn has_padded_time_index(&self, at: usize) -> bool {
+        let index = self.partition.log_path(at).with_extension("timeindex");
+        let is_padded = |entry: Option<TimeEntry>| entry.is_some_and(|entry| entry.timestamp == 0);
+        !self.needs_recovery(at) && last_entry(&index, self.control).is_ok_and(is_padded)
+    }
+
     /// Validates the segments that the broker would, and ends the log where its recovery would.
     pub(super) fn recover(&mut self) -> Result<()> {
         let segments = &self.partition.files.segments;

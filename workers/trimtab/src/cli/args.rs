@@ -16,6 +16,7 @@ mod confirm_list;
 mod control;
 mod disk;
 mod disk_compact;
+mod disk_kafka;
 mod disk_rescue;
 mod nats;
 mod plan;
@@ -46,6 +47,7 @@ pub(crate) use confirm_list::ConfirmListArgs;
 pub(crate) use control::{ConfirmArgs, ProtectArgs, ScanArgs, UndoArgs};
 pub(crate) use disk::{BookieFiles, DiskArgs, DiskCommand};
 pub(crate) use disk_compact::{CompactArgs, PassArgs};
+pub(crate) use disk_kafka::{BrokerFiles, FreeArgs, RestoreArgs, TopicLimit};
 pub(crate) use disk_rescue::RescueArgs;
 pub(crate) use global::{Global, Output};
 pub(crate) use limits::CapArgs;
@@ -116,7 +118,7 @@ pub(crate) enum FullCommand {
     ConfirmList(Box<ConfirmListArgs>),
     #[command(skip)]
     CopyBinary(PathBuf),
-    /// Show what uses the disk space of bookies, compact them, or rescue full ones
+    /// Show what uses the disks of bookies or of a Kafka broker, and free full ones
     Disk(Box<DiskArgs>),
     /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
     Status(StatusArgs),

@@ -63,7 +63,8 @@ fn only_partitions_under_the_brokers_retention_are_freed() {
 
 #[test]
 fn metadata_that_may_hide_a_longer_retention_keeps_everything() {
-    let damages: [fn(&StoppedBroker, u64); 6] = [
+    let damages: [fn(&StoppedBroker, u64); 7] = [
+        |broker, _| fs::write(broker.dir.join("meta.properties"), "version=0\nbroker.id=1\n").unwrap(),
         |broker, _| fs::remove_dir_all(broker.dir.join(METADATA)).unwrap(),
         |broker, at| flip(&broker.dir.join(METADATA_LOG), at + 70),
         // A wrong length field looks like a torn write.
@@ -89,10 +90,12 @@ fn aborted_or_torn_change_of_a_setting_does_not_count() {
     broker.set_topic("lab-plain-0", "retention.ms", "1");
     broker.append_metadata(&[1, 25, 0, 0], 0);
     broker.set_topic("lab-plain-0", "retention.ms", "2");
+    let log = broker.dir.join(METADATA_LOG);
+    let length = log.metadata().unwrap().len();
+    cut(&log, length + 4096);
     let _ = broker.plan("").exits(0);
     assert_eq!(broker.saved_plan()["selection"]["removals"][0]["retention_ms"], 2);
-    let log = broker.dir.join(METADATA_LOG);
-    cut(&log, log.metadata().unwrap().len() - 3);
+    cut(&log, length - 3);
     let _ = broker.plan("").exits(0);
     assert!(broker.planned().is_empty());
 }

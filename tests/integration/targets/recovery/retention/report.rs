@@ -123,6 +123,14 @@ fn recent_future_timestamp_is_a_warning() {
     assert!(ended.err.contains("segment 0 has a future timestamp") && bytes_of(&ended.json(), "future-timestamp") == 0);
 }
 
+#[test]
+fn padded_time_index_is_a_warning() {
+    let broker = StoppedBroker::new(&[PLAIN], "");
+    cut(&broker.file(PLAIN, 0, "timeindex"), 10_485_756);
+    let ended = broker.run(&format!("{REPORT} --output json")).exits(0);
+    assert!(ended.err.contains("segment 0 ends in zeros") && bytes_of(&ended.json(), "expired") == 0);
+}
+
 pub(in crate::recovery) fn running_broker_is_explained_but_not_freed(rig: &KafkaRig) {
     let broker = StoppedBroker::at(rig.log_dir(), ALL_EXPIRED);
     let report = broker.run("disk --properties server.properties --output json").exits(0).json();

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::SourceArgs;
 use super::disk_compact::CompactArgs;
 use super::heading::{NETWORK, OUTPUT, SOURCE};
-use crate::cli::disk::kafka::args::{BrokerFiles, FreeArgs, RestoreArgs};
+use super::{BrokerFiles, FreeArgs, RestoreArgs};
 use crate::error::Usage;
 
 /// Arguments of `disk`.

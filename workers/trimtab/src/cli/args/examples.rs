@@ -60,8 +60,17 @@ const EXAMPLES: &[(&str, &[&str])] = &[
              trimtab disk --ledger-dir /data/ledgers --bookie-conf bookkeeper.conf --from zk://zk1:2181",
             "# Forecast the space that a plan would return\n\
              trimtab disk --ledger-dir /data/ledgers --from zk://zk1:2181 --plan plan.json",
+            "# On a Kafka broker's host: show what uses its log directories\n\
+             trimtab disk --properties /etc/kafka/server.properties",
         ],
     ),
+    (
+        "free",
+        &["# Save a plan on another volume, then review and execute it\n\
+             trimtab disk free --properties /etc/kafka/server.properties --state-dir /mnt/spare/trimtab -o /mnt/spare/plan.json\n\
+             trimtab apply /mnt/spare/plan.json --state-dir /mnt/spare/trimtab"],
+    ),
+    ("restore", &["trimtab disk restore /mnt/spare/moved/PLAN-ID --state-dir /mnt/spare/trimtab --apply"]),
     ("snapshot", &["trimtab snapshot --from zk://zk1:2181 -o metadata.jsonl.zst"]),
     (
         "recover",

@@ -1,7 +1,6 @@
 //! The commands for a Kafka broker's disks: the report, `disk free`, the `apply` of its plans, and `disk restore`.
 
 mod apply;
-pub(crate) mod args;
 mod free;
 mod plan_file;
 mod protections;

@@ -9,11 +9,11 @@ use trimtab_policy::PolicyConfig;
 use trimtab_recovery::internal::{Access, Archive, Expiry, Kept, Override, Removal, Request, Selection};
 use trimtab_runtime::clock::Clock;
 
-use super::args::{FreeArgs, TopicLimit};
 use super::plan_file::{FORMAT, FreePlan};
 use super::protections::Protections;
 use super::{check_state_volume, open_broker, text, usage_unless_busy};
 use crate::api::plan::write_file;
+use crate::cli::args::{FreeArgs, TopicLimit};
 use crate::cli::table::{print, printable, size, table};
 use crate::cli::{Context, Exit};
 use crate::error::Usage;

@@ -3,8 +3,8 @@
 use trimtab_recovery::internal::{Access, Cause, LogDirReport, TopicBytes};
 use trimtab_runtime::clock::Clock;
 
-use super::args::BrokerFiles;
 use super::{open_broker, text};
+use crate::cli::args::BrokerFiles;
 use crate::cli::disk::print::size_or_unknown;
 use crate::cli::table::{print, printable, size, table};
 use crate::cli::{Context, Exit};

@@ -6,9 +6,9 @@ use trimtab_events::{Reason, Status};
 use trimtab_recovery::internal::{Access, Kept, Missing, Removal, Restore};
 use trimtab_runtime::clock::Clock;
 
-use super::args::RestoreArgs;
 use super::records::{Change, LOG, Records};
 use super::{check_state_volume, text, usage_unless_busy};
+use crate::cli::args::RestoreArgs;
 use crate::cli::table::size;
 use crate::cli::{Context, Exit};
 use crate::wiring;

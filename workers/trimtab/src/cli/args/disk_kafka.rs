@@ -5,13 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use trimtab_runtime::values::{Unit, parse_count};
 
-use crate::cli::args::CapArgs;
+use super::CapArgs;
+use super::heading::{NETWORK, OUTPUT, SCOPE, SOURCE};
 use crate::error::Usage;
-
-const SOURCE: &str = "Source";
-const SCOPE: &str = "Scope";
-const OUTPUT: &str = "Output";
-const NETWORK: &str = "Network";
 
 /// The files of the Kafka broker on this host.
 #[derive(Debug, Default, Args)]
