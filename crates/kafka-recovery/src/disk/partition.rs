@@ -38,8 +38,8 @@ impl Kept {
     }
 
     pub(super) fn high_watermark() -> Self {
-        let message = "past retention, but not below the high watermark that the broker last stored; it deletes the \
-                       segments once they are replicated";
+        let message = "past retention, but not below the high watermark that the broker last stored; free other \
+                       data or add space, and the broker deletes these once they are replicated";
         Self::new("high-watermark", message)
     }
 }

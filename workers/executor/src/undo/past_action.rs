@@ -8,6 +8,7 @@ use trimtab_events::{Outcome, Status, Verdict};
 use trimtab_runtime::internal::audit::{
     ActionCopyView, AuditEvent, EvidenceView, IntentView, OutcomeView, action_copy_of, is_reversible, received_of,
 };
+use trimtab_runtime::internal::systems::{KAFKA, Profile};
 use trimtab_runtime::journal::{self, JournalError};
 use trimtab_target_api::Undo;
 use uuid::Uuid;
@@ -32,6 +33,10 @@ pub struct PastAction {
 pub enum NoAction {
     #[error("action {0} is a request to a bookie, which cannot be undone")]
     Compaction(Uuid),
+    #[error(
+        "action {0} changed a Kafka broker's segments; only `trimtab disk restore` brings back ones that were moved"
+    )]
+    KafkaSegments(Uuid),
     #[error("decision {0} has no action to undo, because its status is {status}", status = .1.name())]
     NotStarted(Uuid, Status),
     #[error("the audit log has no action for decision {0}; see `trimtab audit list`")]
@@ -121,7 +126,7 @@ impl PastAction {
     /// Searches the files of an audit log for the last attempt that may have had an effect, or else the last one.
     pub fn find(files: &[PathBuf], decision: Uuid) -> Result<Result<PastAction, NoAction>, JournalError> {
         let id = decision.to_string();
-        let (mut attempts, mut lone_outcomes, mut is_compaction) = (Vec::new(), Vec::<Outcome>::new(), false);
+        let (mut attempts, mut lone_outcomes, mut refusal) = (Vec::new(), Vec::<Outcome>::new(), None);
         for file in files {
             // An executor writes all records of an attempt to its own file.
             let mut own: Vec<Attempt> = Vec::new();
@@ -133,7 +138,11 @@ impl PastAction {
                 if received_of(&record).is_some() {
                     return attempts.extend(action_copy_of(&record).map(Attempt::of_copy));
                 }
-                is_compaction |= is_compaction_record(&record);
+                if is_compaction_record(&record) {
+                    refusal = Some(NoAction::Compaction(decision));
+                } else if Profile::of_subject(&record.subject) == Some(KAFKA) {
+                    refusal = Some(NoAction::KafkaSegments(decision));
+                }
                 let event = AuditEvent::of(&record);
                 match (event, own.iter_mut().rfind(|attempt| attempt.scan.as_deref() == event.scan())) {
                     (AuditEvent::Intent(intent), _) => own.push(Attempt::new(record.at_ms, intent)),
@@ -144,13 +153,15 @@ impl PastAction {
             })?;
             attempts.extend(own);
         }
+        if let Some(refusal) = refusal {
+            return Ok(Err(refusal));
+        }
         let last = attempts.into_iter().max_by_key(|attempt| (attempt.may_have_effect(), attempt.at_ms));
         // The records of an earlier attempt would restore an outdated state.
         let uncovered = lone_outcomes.iter().rfind(|one| {
             matches!(one.status, Status::Done | Status::Pending) && !last.as_ref().is_some_and(|last| last.covers(one))
         });
         Ok(match (uncovered, last) {
-            _ if is_compaction => Err(NoAction::Compaction(decision)),
             (Some(one), _) if !is_reversible(one.verdict.name()) => Err(NoAction::Final(decision, one.verdict)),
             (Some(one), _) => Err(NoAction::OnlyOutcome(decision, one.executor.clone())),
             (None, Some(attempt)) => attempt.into_action(decision),

@@ -58,6 +58,8 @@ fn only_partitions_under_the_brokers_retention_are_freed() {
         "{log}"
     );
     assert!(broker.run("audit show kafka://lab-plain-0/0").exits(0).out.contains("offsets below 324"));
+    let undo = format!("undo {} --by me", log["decision"].as_str().unwrap());
+    assert!(broker.run(&undo).exits(2).err.contains("disk restore"));
     let _ = broker.run("audit verify").exits(0);
 }
 

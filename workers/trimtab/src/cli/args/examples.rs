@@ -66,9 +66,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     (
         "free",
-        &["# Save a plan on another volume, then review and execute it\n\
-             trimtab disk free --properties /etc/kafka/server.properties --state-dir /mnt/spare/trimtab -o /mnt/spare/plan.json\n\
-             trimtab apply /mnt/spare/plan.json --state-dir /mnt/spare/trimtab"],
+        &["# On another volume: save a plan, and print the command that executes it\n\
+             trimtab disk free --properties /etc/kafka/server.properties --state-dir state -o plan.json"],
     ),
     ("restore", &["trimtab disk restore /mnt/spare/moved/PLAN-ID --state-dir /mnt/spare/trimtab --apply"]),
     ("snapshot", &["trimtab snapshot --from zk://zk1:2181 -o metadata.jsonl.zst"]),

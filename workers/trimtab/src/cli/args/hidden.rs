@@ -34,7 +34,8 @@ fn ignored_flags(path: &str) -> Vec<&'static str> {
         "audit run" => &[CLUSTER_ACCESS, SCHEDULE, &["apply", "seed_file", "trust_decider"]],
         "audit list" | "audit show" | "audit verify" | "audit archive" => &[NATS_CONNECTION],
         "disk compact" | "disk rescue" => &[&["kind"]],
-        "disk free" | "disk restore" => &[PULSAR_FILES, &["target"]],
+        "disk free" => &[PULSAR_FILES, &["target", "max_shrink"]],
+        "disk restore" => &[PULSAR_FILES, NATS_CONNECTION, &["target"]],
         "console token" => &[PULSAR_FILES, NATS_CONNECTION, CONFIG_AND_OUTPUT],
         "demo" | "health" | "keys" | "schemas" | "completions" | "man" => {
             &[PULSAR_FILES, NATS_CONNECTION, CONFIG_AND_OUTPUT]
