@@ -160,6 +160,12 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
 }
 
+/// Fails with a better hint than the operating system's if `path` is a file.
+pub(crate) fn check_not_a_file(path: &Path) -> Result<()> {
+    let why = "it is a file, not a log dir; give a broker's server.properties with --properties";
+    if path.is_file() { Err(Error::setting(path.display().to_string(), why)) } else { Ok(()) }
+}
+
 /// Whether trimtab has created `path` next to a log dir. A shell pattern for log dirs also matches such directories.
 pub(crate) fn is_own_directory(path: &Path) -> bool {
     path.extension().is_some_and(|suffix| suffix == "trimtab-cut" || suffix == "trimtab-images")

@@ -8,7 +8,7 @@ use crate::clean::empty_unsafe_marker;
 use crate::config::Settings;
 use crate::control::Control;
 use crate::cut_data::{self, CutPolicy};
-use crate::discover::{LogDir, check_outside_log_dirs, is_own_directory};
+use crate::discover::{LogDir, check_not_a_file, check_outside_log_dirs, is_own_directory};
 use crate::error::{Error, Result};
 use crate::file_names::{META_PROPERTIES, METADATA_DIR};
 use crate::files::metadata;
@@ -99,6 +99,7 @@ enum Found {
 }
 
 fn open(path: &Path, options: &Options, warnings: &mut Vec<String>) -> Result<Found> {
+    check_not_a_file(path)?;
     if metadata(path)?.is_none() {
         // A new broker has an empty volume, and an init container must not keep it from starting.
         if std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(Path::is_dir)) {

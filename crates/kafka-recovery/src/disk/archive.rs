@@ -13,7 +13,7 @@ use super::selection::Removal;
 use crate::discover::check_outside_log_dirs;
 use crate::error::{Error, Result};
 use crate::file_names::{HIGH_WATERMARKS, segment_file};
-use crate::files::{TEMP_SUFFIX, metadata, modified_ms, nearest_existing, remove, rename, sync_dir};
+use crate::files::{TEMP_SUFFIX, metadata, modified_ms, nearest_existing, remove, rename, sync_dir, volume_bytes};
 use crate::owner::{Owner, check_writable};
 use crate::repair::replace;
 use crate::space::format_size;
@@ -113,9 +113,7 @@ pub(super) fn last_run_ms(log_dir: &Path) -> Result<Option<i64>> {
 }
 
 pub(super) fn check_space(path: &Path, bytes: u64) -> Result<()> {
-    let stat = rustix::fs::statvfs(path).map_err(|error| Error::io("read the free space of", path)(error.into()))?;
-    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-    if stat.f_blocks > 0 && free < bytes {
+    if let Some((free, _)) = volume_bytes(path).filter(|(free, _)| *free < bytes) {
         let why =
             format!("the segments need {}, and {} is free; add space first", format_size(bytes), format_size(free));
         return Err(Error::NoSpace { path: path.to_path_buf(), why });

@@ -9,18 +9,18 @@ use parking_lot::Mutex;
 use crate::checkpoint::TopicPartition;
 use crate::config::Settings;
 use crate::control::Control;
-use crate::discover::{FolderKind, LogDir, PartitionFolder, is_own_directory};
+use crate::discover::{FolderKind, LogDir, PartitionFolder, check_not_a_file, is_own_directory};
 use crate::error::{Error, Result};
 use crate::file_names::{META_PROPERTIES, METADATA_DIR};
-use crate::files::{metadata, nearest_existing};
+use crate::files::{metadata, nearest_existing, volume_bytes};
 use crate::lock::DirLock;
 use crate::metadata::ClusterSettings;
 use crate::open::is_same;
 use crate::owner::Owner;
 use crate::properties::Properties;
 
-/// Every broker's properties have one of these keys.
-const BROKER_KEYS: [&str; 5] = ["node.id", "broker.id", "process.roles", "log.dirs", "log.dir"];
+/// Every broker's properties have one of these keys. `node.id` is also in `meta.properties`.
+const BROKER_KEYS: [&str; 4] = ["process.roles", "zookeeper.connect", "log.dirs", "log.dir"];
 
 /// What a command needs of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,11 @@ impl Broker {
     /// If one of `paths` or the file cannot be read, they belong to different brokers, or `access` is refused.
     pub fn open(paths: &[PathBuf], file: Option<&Path>, access: Access) -> Result<Self> {
         let mut properties = file.map(Properties::read).transpose()?.unwrap_or_default();
+        // With another program's file, Kafka's default retention would replace the real one.
+        if let Some(file) = file.filter(|_| BROKER_KEYS.iter().all(|key| properties.get(key).is_none())) {
+            let why = format!("it sets none of {}; give the broker's server.properties", BROKER_KEYS.join(", "));
+            return Err(Error::setting(file.display().to_string(), why));
+        }
         let configured = match properties.resolved_log_dirs() {
             Err(error) if paths.is_empty() => return Err(error),
             other => other.unwrap_or_default(),
@@ -97,6 +102,7 @@ impl Broker {
         if is_own_directory(path) || self.dirs.iter().any(|dir| is_same(&dir.path, path)) {
             return Ok(());
         }
+        check_not_a_file(path)?;
         if metadata(&path.join(META_PROPERTIES))?.is_none() {
             // This names the common mistakes.
             LogDir::open(path, true)?;
@@ -120,17 +126,14 @@ impl Broker {
         Ok(())
     }
 
-    /// With another program's or broker's file, Kafka's default retention would replace the real one.
+    /// Another broker can have another retention.
     fn check_properties(&mut self, file: &Path, properties: &mut Properties) -> Result<()> {
-        let refuse = |why: String| Err(Error::setting(file.display().to_string(), why));
-        if BROKER_KEYS.iter().all(|key| properties.get(key).is_none()) {
-            return refuse(format!("it sets none of {}; give the broker's server.properties", BROKER_KEYS.join(", ")));
-        }
         let _ = properties.resolve(&["node.id", "broker.id"]);
         let (own, ids) = (self.node_id(), ["node.id", "broker.id"].map(|key| properties.get(key)));
         match ids.into_iter().flatten().filter_map(|id| id.trim().parse::<i32>().ok()).find(|id| *id >= 0) {
             Some(id) if own.parse() != Ok(id) => {
-                return refuse(format!("it is for broker {id}, but the log dirs belong to broker {own}; give that broker's file"));
+                let why = format!("it is for broker {id}, but the log dirs belong to broker {own}; give that broker's file");
+                return Err(Error::setting(file.display().to_string(), why));
             }
             None if self.dirs[0].is_kraft => self.warnings.push(format!(
                 "{} has no node.id, so the broker has settings from elsewhere; add any that concern retention to the file",
@@ -203,6 +206,16 @@ impl Broker {
         let device = |path: &Path| Some(path.metadata().ok()?.dev());
         let wanted = device(nearest_existing(&std::path::absolute(path).ok()?))?;
         self.dirs.iter().map(|dir| dir.path.as_path()).find(|dir| device(dir) == Some(wanted))
+    }
+
+    /// The free space of each log dir's volume, if it is known.
+    pub fn free_bytes(&self) -> Vec<(&Path, Option<u64>)> {
+        self.dirs.iter().map(|dir| (dir.path.as_path(), volume_bytes(&dir.path).map(|(free, _)| free))).collect()
+    }
+
+    /// The topic and number of every partition directory.
+    pub fn partitions(&self) -> Vec<(&str, i32)> {
+        self.directories().into_iter().map(|(_, directory)| (directory.topic.as_str(), directory.partition)).collect()
     }
 
     pub(super) fn directories(&self) -> Vec<(&LogDir, &PartitionFolder)> {

@@ -11,7 +11,7 @@ use super::broker::Broker;
 use super::listing::{Segment, Size, list_names};
 use super::log::Log;
 use super::partition::{Kept, Partition};
-use super::rules::{Extent, Limits, find_expired};
+use super::rules::Extent;
 use super::timestamps::first_timestamp;
 use crate::config::Retention;
 use crate::discover::{FolderKind, LogDir, PartitionFolder};
@@ -230,8 +230,7 @@ fn explain_partition<'a>(
 
 fn explain_log(usage: &mut Usage<'_>, log: &Log<'_>, retention: Retention, now_ms: i64) {
     let segments = &log.partition.files.segments[..];
-    let limits = Limits { ms: retention.ms, bytes: retention.bytes, ..Limits::default() };
-    let find = |extent| find_expired(extent, limits, now_ms, &|at, cutoff| Ok(log.estimate_newest_ms(at)? < cutoff));
+    let find = |extent| log.estimate_expired(extent, retention.into(), now_ms);
     let expired = find(&log.extent);
     let mut at = expired.reasons.len();
     usage.add_segments(Cause::Expired, &segments[..at], None);

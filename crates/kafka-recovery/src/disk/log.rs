@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::partition::Partition;
-use super::rules::Extent;
+use super::rules::{Expired, Extent, Limits, find_expired};
 use super::timestamps::{Batches, Reading, read_batches, read_tail};
 use crate::control::Control;
 use crate::error::{Error, Result};
@@ -67,6 +67,11 @@ impl<'a> Log<'a> {
             },
         };
         Ok(if newest_ms < 0 { segment.modified_ms } else { newest_ms })
+    }
+
+    /// Applies the rules to `extent`, which is this log's or a variation of it, with estimated timestamps.
+    pub(super) fn estimate_expired(&self, extent: &Extent, limits: Limits, now_ms: i64) -> Expired {
+        find_expired(extent, limits, now_ms, &|at, cutoff| Ok(self.estimate_newest_ms(at)? < cutoff))
     }
 
     /// Whether the broker would trust a time index that reads as 1970, and delete the segment.

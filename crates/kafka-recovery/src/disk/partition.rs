@@ -26,6 +26,8 @@ pub struct Kept {
 impl Kept {
     /// The code of data that could not be evaluated.
     pub const UNKNOWN: &str = "unknown";
+    /// The code of data that an operator's rule keeps.
+    pub const RULE: &str = "rule";
     pub(super) const STRAY: &str = "stray";
 
     /// A reason with this code.

@@ -13,6 +13,7 @@ use super::listing::Size;
 use super::partition::Kept;
 use crate::config::Retention;
 use crate::error::Result;
+use crate::files::volume_bytes;
 
 /// Where the disk space of one broker goes. `docs/kafka-disk.md` describes the fields.
 #[derive(Clone, Debug, Serialize)]
@@ -149,15 +150,14 @@ impl Broker {
 }
 
 fn describe_directory(path: &Path, size: Size) -> Directory {
-    // Some file systems report no size at all.
-    let volume = rustix::fs::statvfs(path).ok().filter(|stat| stat.f_blocks > 0);
+    let volume = volume_bytes(path);
     Directory {
         path: path.to_path_buf(),
         bytes: size.bytes,
         allocated_bytes: size.allocated,
         device: path.metadata().ok().map(|found| found.dev()),
-        free_bytes: volume.as_ref().map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize)),
-        capacity_bytes: volume.map(|stat| stat.f_blocks.saturating_mul(stat.f_frsize)),
+        free_bytes: volume.map(|(free, _)| free),
+        capacity_bytes: volume.map(|(_, size)| size),
     }
 }
 

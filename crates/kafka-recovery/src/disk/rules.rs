@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::partition::Kept;
+use crate::config::Retention;
 use crate::error::Result;
 
 /// The offsets and sizes of a log.
@@ -57,6 +58,12 @@ pub(super) struct Limits {
     pub(super) floor: Floor,
 }
 
+impl From<Retention> for Limits {
+    fn from(retention: Retention) -> Self {
+        Self { ms: retention.ms, bytes: retention.bytes, floor: Floor::default() }
+    }
+}
+
 /// The oldest segments that may go, and why the next one stays if it has expired too or cannot be evaluated.
 #[derive(Debug, Default)]
 pub(super) struct Expired {
@@ -94,7 +101,7 @@ pub(super) fn find_expired(
                 return Err(Kept::high_watermark());
             }
             if remaining < limits.floor.bytes || !limits.floor.ms.map_or(Ok(true), exceeds)? {
-                return Err(Kept::new("rule", "a rule's retention or size keeps the remaining segments"));
+                return Err(Kept::new(Kept::RULE, "a rule's retention or size keeps the remaining segments"));
             }
             Ok(Some(reason))
         };

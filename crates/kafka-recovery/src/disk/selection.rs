@@ -92,6 +92,8 @@ pub struct Selection {
     pub kept: Vec<(PathBuf, Kept)>,
     /// The partitions that are largest after the removals, of those to which a shorter retention could apply.
     pub largest: Vec<PartitionBytes>,
+    /// The bytes that a protection or rule keeps from trimtab, but that the broker's own retention deletes.
+    pub exposed: Vec<PartitionBytes>,
     /// The number of topics, without internal ones.
     pub scanned_topics: u64,
     /// The length of all segments.
@@ -109,6 +111,7 @@ pub(super) struct Evaluation {
     pub(super) needs_recovery: Vec<bool>,
     /// The bytes that stay, if a shorter retention could remove them.
     remaining: Option<u64>,
+    exposed: u64,
 }
 
 impl Broker {
@@ -146,6 +149,9 @@ impl Broker {
             selection.largest.extend(
                 found.remaining.filter(|bytes| *bytes > 0).map(|bytes| PartitionBytes { path: path.clone(), bytes }),
             );
+            selection
+                .exposed
+                .extend((found.exposed > 0).then(|| PartitionBytes { path: path.clone(), bytes: found.exposed }));
             selection.kept.extend(found.kept.map(|kept| (path, kept)));
         }
         // Replacing an active segment needs an inode and a directory entry, so other removals make room first.
@@ -192,7 +198,7 @@ impl Partition<'_> {
             Err(_) => {}
         }
         if (request.guard)(topic, self.directory.partition)? != Floor::default() {
-            return Err(Kept::new("rule", "a rule's retention or size covers this deleted partition"));
+            return Err(Kept::new(Kept::RULE, "a rule's retention or size covers this deleted partition"));
         }
         let segments = self.files.segments.iter();
         let segments = segments.map(|segment| ExpiredSegment {
@@ -212,7 +218,13 @@ impl Partition<'_> {
             return Err(Kept::new("moving", "the partition is in two log dirs; the broker must finish the move"));
         }
         let retention = check_deletes(topic, self.retention()?)?;
-        let floor = (request.guard)(topic, self.directory.partition)?;
+        let floor = match (request.guard)(topic, self.directory.partition) {
+            Ok(floor) => floor,
+            Err(kept) => {
+                let exposed = self.estimate_expired(retention, request.now_ms);
+                return Ok(Evaluation { kept: Some(kept), exposed, ..Evaluation::default() });
+            }
+        };
         if self.files.has_swap {
             return Err(Kept::new(
                 Kept::UNKNOWN,
@@ -238,12 +250,25 @@ impl Partition<'_> {
                 segments.map(|(reason, &(base, bytes))| ExpiredSegment { base, bytes, reason: *reason }).collect(),
             )?
         };
+        let is_bound = blocked.as_ref().is_some_and(|kept| kept.reason == Kept::RULE);
         Ok(Evaluation {
+            exposed: if is_bound {
+                self.estimate_expired(retention, request.now_ms).saturating_sub(removal.bytes())
+            } else {
+                0
+            },
             remaining: blocked.is_none().then(|| log.extent.bytes() - removal.bytes()),
             needs_recovery: (0..reasons.len()).map(|at| log.needs_recovery(at)).collect(),
             removal: (!reasons.is_empty()).then_some(removal),
             kept: blocked,
         })
+    }
+
+    /// The bytes that the broker would delete, as far as they can be read.
+    fn estimate_expired(&self, retention: Retention, now_ms: i64) -> u64 {
+        let Ok(log) = Log::estimate(self) else { return 0 };
+        let count = log.estimate_expired(&log.extent, retention.into(), now_ms).reasons.len();
+        log.extent.segments[..count].iter().map(|segment| segment.1).sum()
     }
 
     fn removal(&self, segments: Vec<ExpiredSegment>) -> Result<Removal> {
@@ -265,7 +290,7 @@ impl Partition<'_> {
 
 /// Reads more than the indexes only as far as they show expired segments.
 fn find_verified(log: &mut Log<'_>, limits: Limits, now_ms: i64) -> Result<Expired> {
-    let estimate = find_expired(&log.extent, limits, now_ms, &|at, cutoff| Ok(log.estimate_newest_ms(at)? < cutoff));
+    let estimate = log.estimate_expired(&log.extent, limits, now_ms);
     let count = estimate.reasons.len();
     if count == 0 {
         return Ok(estimate);

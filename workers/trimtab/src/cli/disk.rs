@@ -47,6 +47,9 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
         return tiered::report(context, &config, namespaces, args.top).await;
     }
     let reports = if args.files.ledger_dir.is_empty() {
+        if !config.is_configured(config.system.cluster()) {
+            eprintln!("note: for a Kafka broker, give --properties FILE or --log-dir DIR");
+        }
         let reports = estimate::estimate_all(&config).await?;
         print::print_estimates(context, &reports)?;
         reports

@@ -143,8 +143,11 @@ fn protections_and_rules_bind_the_plan_and_its_execution() {
                   [[rules]]\nmatch = ['kafka://lab-lz4-3']\nsize = '30KiB'\n[[rules]]\nmatch = ['lab-ooo-9']\nretention = '36500d'\n";
     fs::write(broker.other.path().join("trimtab.toml"), config).unwrap();
     let _ = broker.run("protect kafka://lab-plain-0/1 --by legal").exits(0);
+    let _ = broker.run("protect kafka://lab-plian-0 --by legal").exits(0);
     let planned = broker.plan("--config trimtab.toml --exclude lab-zstd-4-0 --exclude typo").exits(0);
-    assert_eq!(planned.err.matches("matches no partition").count(), 1, "{planned:?}");
+    assert_eq!(planned.err.matches("matches no partition").count(), 2, "{planned:?}");
+    assert!(planned.out.contains("2 stored protections") && planned.err.contains("the broker deletes their expired"));
+    assert_eq!(broker.saved_plan()["selection"]["exposed"].as_array().unwrap().len(), 6);
     assert_eq!(broker.planned(), ["lab-lz4-3-0", PLAIN, TXN]);
 
     let _ = broker.run("protect lab-txn-6 --by legal").exits(0);
@@ -153,10 +156,12 @@ fn protections_and_rules_bind_the_plan_and_its_execution() {
     assert!(broker.run(&format!("{APPLY} --state-dir new")).exits(2).err.contains("is protected in"));
     let applied = broker.run(&format!("{APPLY} --config trimtab.toml")).exits(4);
     assert!(applied.out.contains("skipped  lab-txn-6-0: legal protects"), "{applied:?}");
+    assert!(applied.err.contains("and 2 more, but the broker deletes"), "{applied:?}");
     assert_eq!((broker.bases(TXN), broker.bases("lab-plain-0-1")), before);
     assert_eq!((broker.bases(PLAIN).len(), broker.bases("lab-lz4-3-0").len()), (1, 3));
 
     assert!(broker.run("protect --list").exits(0).out.contains("kafka://lab-plain-0/1"));
+    assert!(broker.plan("--state-dir typo").exits(0).out.contains("3 stored protections"));
     let _ = broker.run("protect kafka://lab-plain-0/1 --by legal --remove").exits(0);
     let _ = broker.plan("").exits(0);
     assert!(broker.planned().contains(&"lab-plain-0-1".to_owned()));
@@ -185,6 +190,10 @@ fn plan_is_applied_exactly_and_within_the_safety_limits() {
         planned.out.contains("trimtab apply plan.json --max-share 1")
             && planned.out.contains("metadata ends at 2026-11-29")
     );
+    assert!(
+        planned.out.contains("No protection is stored in")
+            && broker.plan("--apply").exits(2).err.contains("only plans")
+    );
     let before = content(&broker.dir);
     for flags in ["", "--max-share 1 --max-acts 2", "--max-share 1 --max-bytes 1KiB"] {
         let _ = broker.run(&format!("apply plan.json {flags}")).exits(3);
@@ -209,7 +218,8 @@ fn edited_or_foreign_plan_removes_nothing() {
     let broker = StoppedBroker::new(&[PLAIN], ALL_EXPIRED);
     let _ = broker.plan("").exits(0);
     let (plan, before) = (broker.saved_plan(), content(&broker.dir));
-    let edits: [(i32, fn(&mut serde_json::Value)); 7] = [
+    type Edit = fn(&mut serde_json::Value);
+    let edits: [(i32, Edit); 7] = [
         (4, |plan| drop(plan["selection"]["removals"][0]["segments"].as_array_mut().unwrap().remove(0))),
         (4, |plan| drop(plan["selection"]["removals"][0]["segments"].as_array_mut().unwrap().remove(2))),
         (4, |plan| plan["selection"]["removals"][0]["directory"] = METADATA.into()),
@@ -251,7 +261,7 @@ fn properties_must_be_this_brokers() {
     let broker = StoppedBroker::new(&[PLAIN], "");
     let dir = format!("--log-dir {}", broker.dir.display());
     assert!(broker.run(&format!("disk free {dir}")).exits(2).err.contains("--properties"));
-    for text in ["", "bootstrap.servers=localhost:9092", "node.id=2"] {
+    for text in ["", "bootstrap.servers=localhost:9092", "version=1\nnode.id=1", "process.roles=broker\nnode.id=2"] {
         fs::write(broker.other.path().join("server.properties"), text).unwrap();
         assert!(broker.plan(&dir).exits(2).err.contains("server.properties"), "{text}");
     }

@@ -91,7 +91,7 @@ fn vary(dir: &Path, seeded_ms: i64, seed: u64) -> (i64, i64, i64) {
 /// Frees `dir`, and returns the topic and the reason of each removed segment.
 pub(super) fn free(dir: &Path, settings: &str, now_ms: i64) -> BTreeSet<String> {
     let properties = dir.with_extension("properties");
-    fs::write(&properties, format!("node.id=1\n{settings}")).unwrap();
+    fs::write(&properties, format!("process.roles=broker\nnode.id=1\n{settings}")).unwrap();
     let broker = Broker::open(&[dir.to_owned()], Some(&properties), Access::Locked).unwrap();
     let request = Request { now_ms, overrides: &BTreeMap::new(), guard: &|_, _| Ok(Floor::default()) };
     let (selection, mut reasons) = (broker.select(request).unwrap(), BTreeSet::new());

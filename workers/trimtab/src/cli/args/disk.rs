@@ -52,7 +52,7 @@ pub(crate) struct DiskArgs {
 pub(crate) enum DiskCommand {
     /// Ask bookies to collect garbage and compact now, one at a time; a dry run without --apply
     Compact(Box<CompactArgs>),
-    /// Make a cluster with full bookies writable again; a dry run without --apply
+    /// Make a cluster with full bookies writable again; a dry run without --apply. For Kafka, use `disk free`
     Rescue(Box<super::RescueArgs>),
     /// Plan the removal of a stopped Kafka broker's expired segments; `apply` executes the saved plan
     Free(Box<FreeArgs>),

@@ -26,6 +26,9 @@ pub(crate) struct BrokerFiles {
 pub(crate) struct FreeArgs {
     #[command(flatten)]
     pub(crate) files: BrokerFiles,
+    /// Accepted only to explain how a plan is executed
+    #[arg(long, hide = true)]
+    pub(crate) apply: bool,
     /// Move the segments to this directory on another volume instead of deleting them
     #[arg(long, value_name = "DIR")]
     pub(crate) move_to: Option<PathBuf>,

@@ -1,8 +1,11 @@
 //! `apply` for a plan of `disk free`: removes exactly the planned segments, if the broker's retention still would.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
+use trimtab_policy::PROTECTED;
 use trimtab_recovery::internal::{Access, Archive, Broker, Kept, Removal, Request, Revalidated};
 use trimtab_runtime::clock::{Clock, timestamp};
 
@@ -88,8 +91,19 @@ async fn remove_all(
             "\n{done} done, {skipped} skipped, {failed} failed; {} freed",
             size(changes.iter().map(|change| change.bytes).sum())
         );
+        println!("{}", text::free_space(broker));
         print_next_steps(plan, done > 0);
     }
+    let is_held = |change: &Change| {
+        change.reason.as_ref().is_some_and(|kept| [PROTECTED, Kept::RULE].contains(&kept.reason.as_str()))
+    };
+    let held = removals
+        .iter()
+        .zip(&changes)
+        .filter(|(_, change)| is_held(change))
+        .map(|(removal, _)| removal.log_dir.join(&removal.directory));
+    let exposed = BTreeSet::from_iter(plan.exposed_paths().into_iter().chain(held));
+    text::exposure(&Vec::from_iter(exposed)).iter().for_each(|warning| eprintln!("warning: {warning}"));
     if changes.len() < removals.len() {
         let (left, planned) = (removals.len() - changes.len(), count(removals.len(), "planned action"));
         eprintln!("interrupted: {left} of {planned} did not run; apply the plan again to continue");

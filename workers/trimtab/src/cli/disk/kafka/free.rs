@@ -4,22 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use trimtab_events::internal::count;
-use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_policy::PolicyConfig;
-use trimtab_recovery::internal::{Access, Archive, Expiry, Kept, Override, Removal, Request, Selection};
+use trimtab_recovery::internal::{Access, Archive, Broker, Expiry, Kept, Override, Removal, Request, Selection};
 use trimtab_runtime::clock::Clock;
 
 use super::plan_file::{FORMAT, FreePlan};
-use super::protections::Protections;
+use super::protections::{Protections, matches_any};
 use super::{check_state_volume, open_broker, text, usage_unless_busy};
 use crate::api::plan::write_file;
 use crate::cli::args::{FreeArgs, TopicLimit};
 use crate::cli::table::{print, printable, size, table};
 use crate::cli::{Context, Exit};
+use crate::config::ProcessConfig;
 use crate::error::Usage;
-use crate::wiring::{StoreAccess, without_credentials};
+use crate::wiring::{StoreAccess, describe_store, without_credentials};
 
 pub(crate) async fn free(context: &Context, args: FreeArgs) -> anyhow::Result<Exit> {
+    if args.apply {
+        anyhow::bail!(Usage(
+            "`disk free` only plans; save the plan with -o FILE, review it, and run `trimtab apply FILE`".to_owned()
+        ));
+    }
     let mut config = context.global.kafka_config()?;
     // The limits of a later `apply` without flags.
     let configured_caps = config.caps;
@@ -32,7 +37,7 @@ pub(crate) async fn free(context: &Context, args: FreeArgs) -> anyhow::Result<Ex
         check_files(&properties, out, broker.log_dir_on_volume_of(out))?;
     }
     let protections = Protections::open(context, config.clone(), StoreAccess::ReadOnly, &args.exclude).await?;
-    let guard = protections.read().await;
+    let (guard, protected) = (protections.read().await, protections.stored_names().await);
     protections.process.shut_down().await;
     let (now_ms, overrides) = (Clock::system().now_ms(), collect_overrides(&args.topic));
     let selection =
@@ -63,16 +68,18 @@ pub(crate) async fn free(context: &Context, args: FreeArgs) -> anyhow::Result<Ex
     if let Some(out) = &args.out {
         write_file(out, &mut |file| Ok(serde_json::to_writer_pretty(file, &plan)?))?;
     }
+    let (protected, limit_flags) = (protected?, plan.limit_flags(&configured_caps));
     if context.json() {
         println!("{}", serde_json::to_string(&plan)?);
     } else {
-        print_plan(&plan);
-        print_next_step(context, &args, &plan, &plan.limit_flags(&configured_caps));
+        print_plan(&plan, &describe_protections(&config, protected.len()));
+        print_next_step(context, &args, &plan, &limit_flags);
     }
     let exceeded =
-        plan.exceeded_limit(&config.caps, now_ms).map(|why| format!("a safety limit would stop `apply`: {why}"));
-    let warnings = broker.warnings().iter().cloned().chain(unmatched_exclusions(&plan)).chain(exceeded);
-    warnings.for_each(|warning| eprintln!("warning: {}", printable(&warning)));
+        plan.exceeded_limit(&config.caps, now_ms).map(|why| format!("the plan exceeds a safety limit: {why}"));
+    let exposed = text::exposure(&plan.exposed_paths());
+    let warnings = broker.warnings().iter().cloned().chain(unmatched_names(&broker, &plan.exclude, &protected));
+    warnings.chain(exposed).chain(exceeded).for_each(|warning| eprintln!("warning: {}", printable(&warning)));
     Ok(if plan.selection.complete { Exit::Done } else { Exit::Partial })
 }
 
@@ -97,45 +104,50 @@ fn collect_overrides(flags: &[(String, TopicLimit)]) -> BTreeMap<String, Overrid
     overrides
 }
 
-/// A misspelled exclusion would otherwise go unnoticed.
-fn unmatched_exclusions(plan: &FreePlan) -> Vec<String> {
-    let kept: Vec<String> = plan.selection.kept.iter().map(|(path, _)| text::file_name(path)).collect();
-    let names = |name: &String| {
-        [
-            format!("kafka://{name}"),
-            name.rsplit_once('-').map(|(topic, number)| format!("kafka://{topic}/{number}")).unwrap_or_default(),
-        ]
-    };
-    let matches = |text: &&String| {
-        let set = PatternSet::new(vec![(Pattern::parse_lenient(text), ())]).unwrap_or_default();
-        kept.iter().flat_map(names).any(|subject| !set.matching(&subject, &[]).is_empty())
-    };
-    plan.exclude
-        .iter()
-        .filter(|text| !matches(text))
-        .map(|text| format!("--exclude {text:?} matches no partition; check the name"))
+/// A misspelled name would otherwise go unnoticed. One without a scheme may be meant for another system.
+fn unmatched_names(broker: &Broker, exclusions: &[String], protected: &[String]) -> Vec<String> {
+    let partitions = broker.partitions();
+    let protected = protected.iter().filter(|name| name.contains("://")).map(|name| ("the protection of", name));
+    let names = exclusions.iter().map(|name| ("--exclude", name)).chain(protected);
+    let unmatched = names.filter(|(_, name)| !matches_any(name, &partitions));
+    unmatched
+        .map(|(source, name)| format!("{source} {name:?} matches no partition of this broker; check the name"))
         .collect()
 }
 
-fn print_plan(plan: &FreePlan) {
+/// A forgotten `--state-dir` selects another store, which nothing else would show.
+fn describe_protections(config: &ProcessConfig, stored: usize) -> String {
+    let store = printable(&describe_store(config).unwrap_or_else(|_| "any state directory".to_owned()));
+    match stored {
+        0 => format!(
+            "No protection is stored in {store}. If you stored one elsewhere, give its --state-dir, --config or --nats."
+        ),
+        _ => format!("The plan honours {} ({store}).", count(stored, "stored protection")),
+    }
+}
+
+fn print_plan(plan: &FreePlan, protections: &str) {
     let Selection { removals, kept, largest, complete, .. } = &plan.selection;
     let broker = printable(&plan.broker);
     if removals.is_empty() {
         println!("Broker {broker} has no segments that {} be removed.", if *complete { "can" } else { "are known to" });
     } else {
         let segments = count(removals.iter().map(|removal| removal.segments.len()).sum::<usize>(), "segment");
-        let verb = plan.move_to.as_ref().map_or("deletes".to_owned(), |to| format!("moves to {}", text::quoted(to)));
-        println!(
-            "On broker {broker}, the plan {verb} {} in {segments} of {}.",
-            size(plan.bytes()),
-            count(removals.len(), "partition")
-        );
+        let (bytes, partitions) = (size(plan.bytes()), count(removals.len(), "partition"));
+        match &plan.move_to {
+            None => println!("On broker {broker}, the plan deletes {bytes} in {segments} of {partitions}."),
+            Some(to) => println!(
+                "On broker {broker}, the plan moves {bytes} in {segments} of {partitions} to {}. They can be restored \
+                 only until the broker starts.",
+                text::quoted(to)
+            ),
+        }
     }
-    println!("{}", text::settings_age(plan.settings_ms, plan.created_ms));
+    println!("{protections}\n{}", text::settings_age(plan.settings_ms, plan.created_ms));
     if !removals.is_empty() {
         println!(
-            "Check that no retention below was raised after that. Once this broker leads a partition, the other \
-             replicas delete the same records.\n"
+            "If a retention below was raised after that, add --topic with its new value, or --exclude the topic. Once \
+             this broker leads a partition, the other replicas delete the same records.\n"
         );
         print_removals(plan);
     }
@@ -210,9 +222,7 @@ fn print_next_step(context: &Context, args: &FreeArgs, plan: &FreePlan, limit_fl
             "\nNothing was changed. To save this plan for `trimtab apply`, add -o FILE on another volume.{choice}"
         );
     };
-    let paths = [("--config", &context.global.config), ("--state-dir", &context.global.state_dir)];
-    let mut flags: String =
-        paths.iter().filter_map(|(flag, path)| Some(format!(" {flag} {}", text::quoted(path.as_ref()?)))).collect();
+    let mut flags = text::store_flags(context);
     flags.extend(args.nats.as_deref().map(|url| format!(" --nats {}", without_credentials(url))));
     println!("\nNothing was changed. After a review, run:\n  trimtab apply {}{flags}{limit_flags}", text::quoted(out));
 }

@@ -1,7 +1,7 @@
 //! Reads the protections and rules that cover a Kafka broker's partitions.
 
 use anyhow::Context as _;
-use trimtab_events::names::Naming;
+use trimtab_events::names::{Naming, Pattern, PatternSet};
 use trimtab_policy::{Action, PROTECTED, Policy};
 use trimtab_recovery::internal::{Floor, Kept};
 use trimtab_runtime::internal::systems::KAFKA;
@@ -17,10 +17,24 @@ pub(super) fn subject_of(topic: &str, partition: i32) -> String {
     format!("{}{topic}/{partition}", Naming::Kafka.scheme())
 }
 
+/// Operators also know a partition by its directory's name.
+fn names_of(topic: &str, partition: i32) -> [String; 2] {
+    [subject_of(topic, partition), format!("{}{topic}-{partition}", Naming::Kafka.scheme())]
+}
+
+/// Whether a name or glob covers one of the partitions.
+pub(super) fn matches_any(name: &str, partitions: &[(&str, i32)]) -> bool {
+    let set = PatternSet::new(vec![(Pattern::parse_lenient(name), ())]).unwrap_or_default();
+    let mut subjects = partitions.iter().flat_map(|(topic, partition)| names_of(topic, *partition));
+    subjects.any(|subject| !set.matching(&subject, &[]).is_empty())
+}
+
 /// The store of the protections, and the policy without them.
 pub(super) struct Protections {
     pub(super) process: Process,
     policy: Policy,
+    /// Protected in the default or the configured state directory, which this command does not use.
+    elsewhere: Vec<String>,
 }
 
 impl Protections {
@@ -33,15 +47,24 @@ impl Protections {
         let policy = config.policy()?;
         policy.with_exclusions(exclude).map_err(|e| Usage(e.to_string()))?;
         let process = Process::open_store(config, access).await.context(UNREADABLE)?;
-        let mut names = [exclude.to_vec(), process.stray_protections().await].concat();
+        let mut elsewhere = process.stray_protections().await;
         // A full disk makes operators replace the configured state directory, which must not end its protections.
         if let Some(configured) = context.global.replaced_state_dir()? {
-            names.extend(process.protected_only_in(&configured).await.context(UNREADABLE)?);
+            elsewhere.extend(process.protected_only_in(&configured).await.context(UNREADABLE)?);
         }
         if process.config.nats.url.is_some() {
             process.require_protections_of(&process.config.state_dir()?).await?;
         }
-        Ok(Protections { policy: policy.with_exclusions(&names)?, process })
+        Ok(Protections { policy: policy.with_exclusions(&[exclude, &elsewhere].concat())?, process, elsewhere })
+    }
+
+    /// The unexpired stored protections that can name a Kafka topic.
+    pub(super) async fn stored_names(&self) -> anyhow::Result<Vec<String>> {
+        let (stored, now_ms) =
+            (self.process.activity().protections().await.context(UNREADABLE)?, self.process.clock.now_ms());
+        let active = stored.into_iter().filter(|protection| protection.until_ms.is_none_or(|until| now_ms < until));
+        let names = active.map(|protection| protection.subject).chain(self.elsewhere.iter().cloned());
+        Ok(names.filter(|name| KAFKA.accepts_name(name)).collect())
     }
 
     /// Reads the store, and returns the lookup for a topic and partition.
@@ -49,16 +72,14 @@ impl Protections {
         let policy = self.policy.with_stored(self.process.activity().load_protections().await.context(UNREADABLE)?);
         let now_ms = self.process.clock.now_ms();
         Ok(move |topic: &str, partition: i32| {
-            // Operators also know a partition by its directory's name.
-            let subjects = [subject_of(topic, partition), format!("{}{topic}-{partition}", Naming::Kafka.scheme())];
-            subjects.iter().try_fold(Floor::default(), |floor, subject| {
+            names_of(topic, partition).iter().try_fold(Floor::default(), |floor, subject| {
                 if let Some(reason) = policy.protection(KAFKA.name, subject, None, now_ms) {
                     return Err(Kept::new(PROTECTED, reason.says));
                 }
                 match policy.effective_rule(KAFKA.name, subject, false, None) {
                     None => Ok(floor),
                     Some(rule) if matches!(rule.action, Action::Keep | Action::Report) => {
-                        Err(Kept::new("rule", format!("rule {:?} allows no action", rule.name)))
+                        Err(Kept::new(Kept::RULE, format!("rule {:?} allows no action", rule.name)))
                     }
                     Some(rule) => Ok(Floor {
                         ms: floor.ms.max(

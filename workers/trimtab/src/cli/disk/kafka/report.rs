@@ -15,7 +15,7 @@ pub(crate) fn report(context: &Context, files: &BrokerFiles, now_ms: Option<i64>
     if context.json() {
         println!("{}", serde_json::to_string(&report)?);
     } else {
-        print_headline(&report, files);
+        print_headline(context, &report, files);
         print_directories(&report);
         print_causes(&report);
         print_topics(&report);
@@ -25,7 +25,7 @@ pub(crate) fn report(context: &Context, files: &BrokerFiles, now_ms: Option<i64>
     Ok(if report.complete { Exit::Done } else { Exit::Partial })
 }
 
-fn print_headline(report: &LogDirReport, files: &BrokerFiles) {
+fn print_headline(context: &Context, report: &LogDirReport, files: &BrokerFiles) {
     let allocated =
         |cause| report.causes.iter().find(|part| part.cause == cause).map_or(0, |part| part.allocated_bytes);
     let expired = allocated(Cause::Expired);
@@ -40,7 +40,11 @@ fn print_headline(report: &LogDirReport, files: &BrokerFiles) {
     println!("{}", text::settings_age(report.settings_ms, report.measured_ms));
     if let Some(properties) = files.properties.as_deref().filter(|_| expired > 0 && !report.running) {
         let dirs: String = files.log_dir.iter().map(|dir| format!(" --log-dir {}", text::quoted(dir))).collect();
-        println!("Next step if the disk is full: trimtab disk free --properties {}{dirs}", text::quoted(properties));
+        println!(
+            "Next step if the disk is full: trimtab disk free --properties {}{dirs}{}",
+            text::quoted(properties),
+            text::store_flags(context)
+        );
     }
 }
 
@@ -92,7 +96,7 @@ fn describe_retention(topic: &TopicBytes) -> (String, String) {
         Some("compact,delete") => format!("compact, {}", text::limits(ms, bytes)),
         Some(_) => text::limits(ms, bytes),
     };
-    let projected = topic.projected_bytes.filter(|bytes| Some(*bytes) != topic.allowed_bytes);
+    let projected = topic.projected_bytes.filter(|bytes| *bytes > 0 && Some(*bytes) != topic.allowed_bytes);
     let allowed = match (topic.allowed_bytes, projected) {
         (Some(most), Some(likely)) => format!("at most {}; about {} at the past write rate", size(most), size(likely)),
         (Some(most), None) => format!("at most {}", size(most)),

@@ -49,6 +49,10 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
                 size(bytes)
             ),
         }
+        println!(
+            "{} The broker needs some to start; `trimtab recover --check` tells whether it is enough.",
+            text::free_space(restore.broker())
+        );
     }
     Ok(exit)
 }

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use trimtab_recovery::internal::Broker;
 use trimtab_runtime::clock::{ago, timestamp};
 
+use crate::cli::Context;
+use crate::cli::disk::print::size_or_unknown;
 use crate::cli::table::{printable, size};
 
 /// The directories that one line names.
@@ -39,6 +42,28 @@ pub(super) fn names(paths: &[impl AsRef<Path>]) -> String {
     let named: Vec<String> = paths.iter().take(NAMED).map(|path| file_name(path.as_ref())).collect();
     let more = if paths.len() > NAMED { format!(" and {} more", paths.len() - NAMED) } else { String::new() };
     named.join(", ") + &more
+}
+
+/// The flags that select the store, for a command that the operator runs next.
+pub(super) fn store_flags(context: &Context) -> String {
+    let paths = [("--config", &context.global.config), ("--state-dir", &context.global.state_dir)];
+    paths.iter().filter_map(|(flag, path)| Some(format!(" {flag} {}", quoted(path.as_ref()?)))).collect()
+}
+
+pub(super) fn free_space(broker: &Broker) -> String {
+    let describe = |(dir, bytes): (&Path, _)| format!("{} in {}", size_or_unknown(bytes), quoted(dir));
+    format!("Free space now: {}.", Vec::from_iter(broker.free_bytes().into_iter().map(describe)).join(", "))
+}
+
+/// The warning about protected partitions that the broker itself would shorten.
+pub(super) fn exposure(paths: &[impl AsRef<Path>]) -> Option<String> {
+    (!paths.is_empty()).then(|| {
+        format!(
+            "trimtab keeps {}, but the broker deletes their expired segments about 30 s after it starts. To keep that \
+             data, first copy those directories to another volume, or raise the topics' retention through another broker",
+            names(paths)
+        )
+    })
 }
 
 /// A path as a word of a shell command.
