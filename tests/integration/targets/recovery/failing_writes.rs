@@ -9,12 +9,13 @@ use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
 use trimtab_tests::trimtab::CommandOutput;
 
 use super::support::{
-    FIXTURE_NOW, MARKER, all_files, build_preload, differences, fixture, in_memory, keep_only, recover_command,
-    second_log_dir,
+    FIXTURE_NOW, MARKER, all_files, build_preload, content, differences, fixture, in_memory, keep_only,
+    recover_command, second_log_dir,
 };
 use super::{MANY_STEPS, damage};
 
 const EPOCHS: &str = "lab-plain-0-0/leader-epoch-checkpoint";
+const SWAPPED: &str = "lab-plain-0-0/00000000000000000000.";
 
 /// Makes a damaged log dir `a`, and a log dir `b` that was shut down cleanly at epoch 23.
 fn damaged_broker(top: &Path, damages: &[&str]) {
@@ -121,6 +122,7 @@ fn fail_writes(loader: &Loader, damages: &[&str], select: Selection) {
     copy(&pristine, &ours).unwrap();
     let epoch = load(loader, &theirs, "untouched");
     let writes = list_writes(&ours, &preload);
+    let recovered = content(&ours.join("a"));
     // No write has the number 0, so the last recovery succeeds.
     for (with, at) in select(&writes).into_iter().chain([("error", 0)]) {
         fs::remove_dir_all(&ours).ok();
@@ -141,6 +143,14 @@ fn fail_writes(loader: &Loader, damages: &[&str], select: Selection) {
         assert_eq!(load(loader, &ours, &case), epoch, "{case}");
         let mut different = differences(&theirs.join("a"), &ours.join("a"));
         different.retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
+        // The indexes of this swap cover only its first part. Kafka keeps them, and a recovery rebuilds them.
+        if damages.contains(&"a finished swap") {
+            let found = content(&ours.join("a"));
+            let is_rebuilt = |name: &str| name.starts_with(SWAPPED) && found.get(name) == recovered.get(name);
+            different.retain(|line| {
+                !line.split_once(" differs").is_some_and(|(name, _)| name.ends_with("index") && is_rebuilt(name))
+            });
+        }
         // A stale epoch hides later ones from a first recovery. A second one adds them, also if Kafka made the
         // first.
         if damages.contains(&"an epoch beyond the end") && epochs(&ours).starts_with(&epochs(&theirs)) {

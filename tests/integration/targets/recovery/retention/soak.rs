@@ -13,7 +13,7 @@ use super::full_disk::run_documented;
 use super::{kills, twins};
 use crate::recovery::damage::Dir;
 use crate::recovery::failing_writes::every_write;
-use crate::recovery::support::{in_memory, recover_dirs};
+use crate::recovery::support::{all_files, in_memory, recover_dirs};
 
 #[test]
 #[ignore = "needs Kafka"]
@@ -67,6 +67,36 @@ fn freeing_leaves_what_a_running_broker_leaves() {
     });
     assert_eq!(found, expected);
     assert!(found["txn-0"].batches.is_empty() && found["future-0"].start > 0 && !found["future-0"].batches.is_empty());
+}
+
+/// The fixture has neither compacted segments nor a metadata snapshot, so the settings make a broker write both soon.
+#[test]
+#[ignore = "needs Kafka"]
+fn compacted_segments_and_metadata_snapshots_are_not_taken_for_damage() {
+    let settings = ["log.cleaner.backoff.ms=100", "metadata.log.max.record.bytes.between.snapshots=2000"];
+    let mut rig = KafkaRig::stock(Release::V4_4).settings(&settings).start().unwrap();
+    let mut client = rig.client().unwrap();
+    let compacted = "cleanup.policy=compact min.cleanable.dirty.ratio=0.01 internal.segment.bytes=65536";
+    client.run(&format!("create keyed 2 {compacted} retention.ms=5")).unwrap();
+    client.run("create plain 1 retention.ms=123456789").unwrap();
+    client.run_all(["fill keyed 2 keyed 2000000 400 4096 1", "fill plain 1 disorder 100000 400 4096 1"]).unwrap();
+    let cleaned = || fs::read_to_string(rig.log_dir().join("cleaner-offset-checkpoint")).unwrap_or_default();
+    eventually!("both partitions are compacted", cleaned(), |text| text.matches("keyed ").count() == 2);
+    let snapshots = || {
+        let files = all_files(&rig.log_dir().join("__cluster_metadata-0")).into_iter();
+        files.filter(|file| file.extension().is_some_and(|suffix| suffix == "checkpoint")).count()
+    };
+    let before = snapshots();
+    client.run("create filler*30 1").unwrap();
+    eventually!("a snapshot with the topics", snapshots(), |count| *count > before);
+    drop(client);
+    rig.stop().unwrap();
+    let checked = recover_dirs(&[rig.log_dir()], &["--check"]).exits(0).out;
+    assert!(checked.contains("clean, nothing to do") && !checked.contains("damaged"), "{checked}");
+    let report = StoppedBroker::at(rig.log_dir(), "").run("disk --properties server.properties --output json");
+    let report = report.exits(0).json();
+    let plain = report["topics"].as_array().unwrap().iter().find(|topic| topic["topic"] == "plain").unwrap();
+    assert!(plain["retention_ms"] == 123_456_789 && report["details"] == serde_json::json!([]), "{report}");
 }
 
 /// The settings are stock, except that no retention check runs, which would free the disk before it fills.
