@@ -143,8 +143,8 @@ fn fail_writes(loader: &Loader, damages: &[&str], select: Selection) {
         assert_eq!(load(loader, &ours, &case), epoch, "{case}");
         let mut different = differences(&theirs.join("a"), &ours.join("a"));
         different.retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
-        // The indexes of this swap cover only its first part. Kafka keeps them, and a recovery rebuilds them.
-        if damages.contains(&"a finished swap") {
+        // The indexes of these swaps are faulty. Kafka keeps them, and a recovery rebuilds them.
+        if damages.iter().any(|name| name.starts_with("a finished swap")) {
             let found = content(&ours.join("a"));
             let is_rebuilt = |name: &str| name.starts_with(SWAPPED) && found.get(name) == recovered.get(name);
             different.retain(|line| {
