@@ -135,6 +135,10 @@ pub(in crate::recovery) fn running_broker_is_explained_but_not_freed(rig: &Kafka
     let broker = StoppedBroker::at(rig.log_dir(), ALL_EXPIRED);
     let report = broker.run("disk --properties server.properties --output json").exits(0).json();
     assert!(report["running"] == true && topic(&report, "t")["partitions"] == 2, "{report}");
-    assert!(bytes_of(&report, "expired") > 120_000 && bytes_of(&report, "stray") == 0, "{report}");
+    // Segments above the high watermark that the broker last stored count as unknown.
+    assert!(
+        bytes_of(&report, "expired") + bytes_of(&report, "unknown") > 120_000 && bytes_of(&report, "stray") == 0,
+        "{report}"
+    );
     assert!(broker.plan("").exits(1).err.contains(&format!("process {}", rig.pid().unwrap())));
 }
