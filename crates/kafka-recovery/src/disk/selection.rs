@@ -303,6 +303,10 @@ fn find_verified(log: &mut Log<'_>, limits: Limits, now_ms: i64) -> Result<Expir
     }
     let mut expired =
         find_expired(&log.extent, limits, now_ms, &|at, cutoff| Ok(log.verify_newest_ms(at, cutoff)? < cutoff));
+    // A read error that has since cleared ended the estimate early. The segments after it may need recovery.
+    if !is_recovered && expired.reasons.len() > count {
+        return Ok(estimate);
+    }
     if let Some(Err(error)) = expired.reasons.len().checked_sub(1).map(|last| log.check_intact(last)) {
         expired.reasons.pop();
         expired.blocked = Some(error.into());
