@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::files::{TEMP_SUFFIX, nearest_existing, remove, rename, sync_dir};
+use crate::files::{TEMP_SUFFIX, nearest_existing, remove, rename, sync_dir, volume_bytes};
 use crate::owner::{Owner, check_writable};
 use crate::reader::{BatchReader, Step};
 use crate::report::DirReport;
@@ -327,8 +327,7 @@ impl CutDataArchive {
             _ => return,
         }
         let bytes: u64 = state.pieces.iter().map(|piece| piece.bytes).sum();
-        let free =
-            rustix::fs::statvfs(&self.log_dir).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize));
+        let free = volume_bytes(&self.log_dir).map_or(u64::MAX, |(free, _)| free);
         if bytes > free && same_mount(self.root(), &self.log_dir) {
             report.warnings.push(format!(
                 "the cut data takes {}, and only {} is free; move it to another disk before the broker fetches \

@@ -36,6 +36,18 @@ pub(crate) fn metadata(path: &Path) -> Result<Option<Metadata>> {
     }
 }
 
+/// The entries of a directory, in no order. A missing directory has none.
+pub(crate) fn list_names(directory: &Path) -> Result<Vec<std::ffi::OsString>> {
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        other => other.map_err(Error::io("list", directory))?,
+    };
+    entries
+        .map(|entry| entry.map(|entry| entry.file_name()))
+        .collect::<std::io::Result<_>>()
+        .map_err(Error::io("list", directory))
+}
+
 pub(crate) fn nearest_existing(path: &Path) -> &Path {
     path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(path)
 }

@@ -14,7 +14,7 @@ use crate::checkpoint::Epochs;
 use crate::control::Control;
 use crate::epoch_repair::read_epochs;
 use crate::error::{Error, Result};
-use crate::index_check::IndexFault;
+use crate::index_check::{IndexFault, IndexRepair};
 use crate::plan::{PartitionPlan, PlannedIndex, PlannedSegment};
 use crate::producers::{Producers, read_snapshot, read_snapshot_image};
 use crate::replay::{OffsetIndex, TrustedSegment};
@@ -100,15 +100,13 @@ impl<'a, 'p> Fold<'a, 'p> {
     fn rebuild_indexes(&mut self, i: usize, fault: IndexFault) -> Result<()> {
         let Verified { report, spool } = self.report_of(self.segments[i].base)?;
         let segment = &mut self.segments[i];
-        if report.end == ScanEnd::Complete {
-            segment.replace_indexes(report, *spool);
-            self.warnings.push(fault.rebuilding(segment.base));
-        } else {
-            if fault == IndexFault::PaddedTimes {
-                segment.change.time_index = Some(Content::Empty);
-            }
-            self.warnings.push(fault.not_rebuilding(segment.base, report.valid_bytes));
+        let (repair, warning) = fault.choose_repair(segment.base, report);
+        match repair {
+            Some(IndexRepair::Rebuild) => segment.replace_indexes(report, *spool),
+            Some(IndexRepair::EmptyTimes) => segment.change.time_index = Some(Content::Empty),
+            None => {}
         }
+        self.warnings.push(warning);
         Ok(())
     }
 

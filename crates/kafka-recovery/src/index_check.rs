@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::index_file::{OffsetEntry, TimeEntry, last_entry};
 use crate::reader::{BatchReader, Step};
 use crate::replay::OffsetIndex;
-use crate::segment::{open_segment, read_error};
+use crate::segment::{ScanEnd, SegmentReport, open_segment, read_error};
 
 /// Why the indexes of a segment cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,20 +48,30 @@ impl Indexes {
     }
 }
 
-impl IndexFault {
-    /// The warning for a segment whose indexes can be rebuilt.
-    pub(crate) fn rebuilding(self, base: i64) -> String {
-        format!("segment {base} is flushed, but {self}; rebuilding its indexes")
-    }
+/// What replaces faulty indexes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IndexRepair {
+    Rebuild,
+    EmptyTimes,
+}
 
-    /// The warning for a segment that is damaged itself. Cutting it would lose records that a broker still serves.
-    pub(crate) fn not_rebuilding(self, base: i64, valid_bytes: u64) -> String {
-        let emptied =
-            if self == Self::PaddedTimes { " Its time index is emptied, so it expires by file time." } else { "" };
-        format!(
-            "segment {base} is flushed, but {self}, and it cannot be indexed beyond byte {valid_bytes}.{emptied} \
-             Restore the segment from a replica"
-        )
+impl IndexFault {
+    /// The repair and its warning. A damaged segment is not cut, which would lose records that a broker still serves.
+    pub(crate) fn choose_repair(self, base: i64, report: &SegmentReport) -> (Option<IndexRepair>, String) {
+        if report.end == ScanEnd::Complete {
+            return (
+                Some(IndexRepair::Rebuild),
+                format!("segment {base} is flushed, but {self}; rebuilding its indexes"),
+            );
+        }
+        let repair = (self == Self::PaddedTimes).then_some(IndexRepair::EmptyTimes);
+        let emptied = repair.map_or("", |_| " Its time index is emptied, so it expires by file time.");
+        let warning = format!(
+            "segment {base} is flushed, but {self}, and it cannot be indexed beyond byte {}.{emptied} Restore the \
+             segment from a replica",
+            report.valid_bytes
+        );
+        (repair, warning)
     }
 }
 

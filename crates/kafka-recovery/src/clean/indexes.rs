@@ -1,5 +1,6 @@
 //! Rebuilds the faulty indexes of a log dir that was shut down cleanly. No record changes, so its marker stays.
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,14 +11,14 @@ use crate::control::Control;
 use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::{Error, Result};
 use crate::file_names::{base_offset, segment_file};
-use crate::files::sync_dir;
-use crate::index_check::{IndexFault, check_indexes};
+use crate::files::{list_names, sync_dir};
+use crate::index_check::{IndexFault, IndexRepair, check_indexes};
 use crate::journal::Journal;
 use crate::open::OpenDir;
 use crate::owner::{Owner, check_writable};
 use crate::repair::write;
 use crate::report::{DirReport, DirState};
-use crate::segment::{ScanEnd, SegmentJob, verify_segment};
+use crate::segment::{SegmentJob, verify_segment};
 use crate::space::Space;
 use crate::steps::{CommitMode, Data};
 
@@ -71,10 +72,7 @@ struct Partition<'a> {
 impl Partition<'_> {
     fn rebuild_all(&mut self) -> Result<()> {
         let path = self.open.dir.path.join(&self.directory.name);
-        let mut names = Vec::new();
-        for entry in std::fs::read_dir(&path).map_err(Error::io("list partition", &path))? {
-            names.extend(entry.map_err(Error::io("list partition", &path))?.file_name().into_string());
-        }
+        let mut names = Vec::from_iter(list_names(&path)?.into_iter().flat_map(OsString::into_string));
         names.sort();
         for base in names.iter().filter_map(|name| base_offset(name, "log")) {
             // The broker recovers a segment without an offset index itself.
@@ -98,18 +96,15 @@ impl Partition<'_> {
         // The journal of a dry run needs no space in the log dir.
         let (spool, _) = Journal::open(&self.open.dir.path, self.open.owner, &Arc::new(Space::new(0)), true)?;
         let report = verify_segment(&job, &spool, self.control)?;
-        let files = if report.end == ScanEnd::Complete {
-            self.warnings.push(fault.rebuilding(base));
-            vec![
+        let (repair, warning) = fault.choose_repair(base, &report);
+        self.warnings.push(warning);
+        let files = match repair {
+            Some(IndexRepair::Rebuild) => vec![
                 ("timeindex", Data::Image(&report.time_index, &spool)),
                 ("index", Data::Image(&report.offset_index, &spool)),
-            ]
-        } else {
-            self.warnings.push(fault.not_rebuilding(base, report.valid_bytes));
-            if fault != IndexFault::PaddedTimes {
-                return Ok(());
-            }
-            vec![("timeindex", Data::Bytes(&[]))]
+            ],
+            Some(IndexRepair::EmptyTimes) => vec![("timeindex", Data::Bytes(&[]))],
+            None => return Ok(()),
         };
         let owner = Owner::of_path(&job.path)?;
         check_writable(path).and_then(|()| owner.check_reproducible(path))?;
