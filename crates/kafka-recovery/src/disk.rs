@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! broker ─► partition ─► log ─► rules ─┬─► causes ─► report
+//!                                      ├─► exposure
 //!                                      └─► selection ─► (archive) ─► removal          archive ─► restore
 //! ```
 //!
@@ -11,6 +12,8 @@
 mod archive;
 mod broker;
 mod causes;
+mod copies;
+mod exposure;
 mod listing;
 mod log;
 mod partition;
@@ -25,6 +28,7 @@ pub use self::archive::Archive;
 pub use self::broker::{Access, Broker};
 pub use self::causes::Cause;
 pub(crate) use self::causes::{Usage, explain};
+pub use self::exposure::{Exposure, Risk};
 pub(crate) use self::listing::Size;
 pub use self::partition::Kept;
 pub use self::removal::Revalidated;

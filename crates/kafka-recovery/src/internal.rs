@@ -2,8 +2,9 @@
 
 use crate::Stop;
 pub use crate::disk::{
-    Access, Archive, Broker, Cause, CauseBytes, Directory, ExpiredSegment, Expiry, Floor, Guard, Kept, LogDirReport,
-    Missing, Note, Override, PartitionBytes, Removal, Request, Restore, Revalidated, Selection, TopicBytes,
+    Access, Archive, Broker, Cause, CauseBytes, Directory, ExpiredSegment, Expiry, Exposure, Floor, Guard, Kept,
+    LogDirReport, Missing, Note, Override, PartitionBytes, Removal, Request, Restore, Revalidated, Risk, Selection,
+    TopicBytes,
 };
 
 /// Makes a run reach its time limit now.

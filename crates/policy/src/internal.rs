@@ -7,6 +7,7 @@ use trimtab_events::LedgerCandidate;
 pub use crate::accounting::{account_last_ledger, is_unmeasured};
 pub use crate::consent::{Consent, LoadSettings};
 pub use crate::diagnose::{describe_open_ledger, describe_skipped_entries};
+pub use crate::keepers::{Keeper, list_covering_rules, list_keepers};
 pub use crate::subscribers::{
     Backlog, DISCARDS, Idle, Terms, decide_subscribers_up_to, describe_discards, list_backlogs, terms_of,
 };

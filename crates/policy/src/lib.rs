@@ -32,6 +32,7 @@ mod diagnose;
 mod due;
 #[doc(hidden)]
 pub mod internal;
+mod keepers;
 mod ledger_causes;
 mod lint;
 mod load;

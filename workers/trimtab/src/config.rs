@@ -16,6 +16,7 @@ mod follow;
 mod hedwig;
 mod http;
 mod jetstream;
+pub(crate) mod kafka;
 mod key;
 mod keys;
 mod limits;

@@ -1,35 +1,59 @@
 //! Copies segments to another volume before they are removed.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
+use super::copies::{SavedSegment, is_rebuildable, save_file};
 use super::partition::Partition;
 use super::selection::Removal;
+use crate::checkpoint::read_if_exists;
 use crate::discover::check_outside_log_dirs;
 use crate::error::{Error, Result};
 use crate::file_names::{HIGH_WATERMARKS, segment_file};
-use crate::files::{TEMP_SUFFIX, metadata, modified_ms, nearest_existing, remove, rename, sync_dir, volume_bytes};
+use crate::files::{metadata, modified_ms, nearest_existing, sync_dir, volume_bytes};
 use crate::owner::{Owner, check_writable};
 use crate::repair::replace;
 use crate::space::format_size;
 
 pub(super) const MANIFEST: &str = "moved-segments.json";
-pub(super) const FORMAT: &str = "trimtab.kafka-moved.v1";
+const FORMAT: &str = "trimtab.kafka-moved.v2";
 
 /// What a directory of moved segments may contain, and where they came from.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
-    pub(super) format: String,
+    format: String,
     pub(super) cluster_id: String,
     pub(super) broker: String,
     /// For each log dir, when the broker last stored its high watermarks. It does that every 5 s while it runs.
     pub(super) last_run_ms: BTreeMap<PathBuf, Option<i64>>,
     pub(super) removals: Vec<Removal>,
+}
+
+impl Manifest {
+    pub(super) fn read(directory: &Path) -> Result<Option<Self>> {
+        let file = directory.join(MANIFEST);
+        let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
+        let manifest: Self = serde_json::from_slice(&bytes).map_err(|error| Error::io("read", &file)(error.into()))?;
+        if manifest.format != FORMAT {
+            let why = "the format is unknown; use the trimtab version that wrote the file";
+            return Err(Error::setting(file.display().to_string(), why));
+        }
+        Ok(Some(manifest))
+    }
+
+    /// Fails with `hint` if the broker has run since the move began.
+    pub(super) fn check_broker_has_not_run(&self, hint: &str) -> Result<()> {
+        for (dir, moved_ms) in &self.last_run_ms {
+            if last_run_ms(dir)? != *moved_ms {
+                return Err(Error::refused(dir, "the broker has run since the segments were moved", hint));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A directory for the segments of one plan.
@@ -61,7 +85,7 @@ impl Archive {
     /// Creates the directory and its manifest. If an interrupted run of the same plan has done that, they are used again.
     ///
     /// # Errors
-    /// As [`Self::check`], and if they cannot be written.
+    /// As [`Self::check`], if they cannot be written, and if the broker has run since that interrupted run.
     pub fn create(broker: &Broker, path: &Path, removals: &[Removal]) -> Result<Self> {
         let present = |removal: &Removal| {
             let directory = removal.log_dir.join(&removal.directory);
@@ -74,7 +98,11 @@ impl Archive {
         let parent = path.parent().unwrap_or(path);
         std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
         create_private_dir(path, owner)?;
-        if metadata(&path.join(MANIFEST))?.is_none() {
+        if let Some(manifest) = Manifest::read(path)? {
+            manifest.check_broker_has_not_run(
+                "further ones could not be restored, so plan again with `trimtab disk free`",
+            )?;
+        } else {
             let manifest = Manifest {
                 format: FORMAT.to_owned(),
                 cluster_id: broker.cluster_id().to_owned(),
@@ -98,13 +126,11 @@ impl Archive {
     pub(super) fn save(&self, partition: &Partition<'_>, at: usize, bytes: u64, needs_recovery: bool) -> Result<()> {
         let (segment, directory) = (&partition.files.segments[at], self.path.join(&partition.directory.name));
         create_private_dir(&directory, Owner::of_path(&partition.path)?)?;
-        for name in &segment.companions {
-            if !needs_recovery || !(name.ends_with(".index") || name.ends_with(".timeindex")) {
-                copy_file(&partition.path, &directory, name, u64::MAX)?;
-            }
-        }
-        copy_file(&partition.path, &directory, &segment_file(segment.base, "log"), bytes)?;
-        sync_dir(&directory)
+        let save = |name: &str, limit| save_file(&partition.path, &directory, name, limit);
+        let names = segment.companions.iter().filter(|name| !needs_recovery || !is_rebuildable(name));
+        let companions = names.map(|name| Ok((name.clone(), save(name, u64::MAX)?))).collect::<Result<_>>()?;
+        let saved = SavedSegment { companions, log: save(&segment_file(segment.base, "log"), bytes)? };
+        saved.write(&directory, segment.base, Owner::of_path(&partition.log_path(at))?)
     }
 }
 
@@ -126,28 +152,4 @@ fn create_private_dir(path: &Path, owner: Owner) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         other => other.map_err(Error::io("create", path)).and_then(|()| sync_dir(path.parent().unwrap_or(path))),
     }
-}
-
-/// Copies up to `limit` bytes under a temporary name. Keeps the owner, the mode and the time, on which retention can depend.
-pub(super) fn copy_file(from: &Path, to: &Path, name: &str, limit: u64) -> Result<()> {
-    copy_file_as(from, to, name, limit, |source, temporary| Owner::of_path(source)?.create_file(temporary))
-}
-
-pub(super) fn copy_file_as(
-    from: &Path,
-    to: &Path,
-    name: &str,
-    limit: u64,
-    create: impl FnOnce(&Path, &Path) -> Result<File>,
-) -> Result<()> {
-    let (path, temporary) = (from.join(name), to.join(format!("{name}{TEMP_SUFFIX}")));
-    let source = File::open(&path).map_err(Error::io("open", &path))?;
-    let mut copy = create(&path, &temporary)?;
-    let mut fill = || {
-        std::io::copy(&mut (&source).take(limit), &mut copy)?;
-        copy.set_modified(source.metadata()?.modified()?)?;
-        copy.sync_all()
-    };
-    let result = fill().map_err(Error::io("write", &temporary)).and_then(|()| rename(&temporary, &to.join(name)));
-    result.inspect_err(|_| drop(remove(&temporary)))
 }

@@ -8,7 +8,7 @@ use rayon::prelude::*;
 use serde::Serialize;
 
 use super::broker::Broker;
-use super::listing::{Segment, Size, list_names};
+use super::listing::{Segment, Size};
 use super::log::Log;
 use super::partition::{Kept, Partition};
 use super::rules::Extent;
@@ -20,6 +20,7 @@ use crate::file_names::{
     CLEAN_MARKER, CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_STARTS, META_PROPERTIES, METADATA_DIR, RECOVERY_POINTS,
     REMOTE_INDEX_CACHE,
 };
+use crate::files::list_names;
 
 /// A timestamp is in the future if it is this far after its segment's last write. Kafka 4 allows as much by default.
 const FUTURE_MS: i64 = 3_600_000;
@@ -126,6 +127,10 @@ impl Usage<'_> {
             && !self.causes.contains_key(&Cause::Stray)
     }
 
+    pub(super) fn is_evaluated(&self) -> bool {
+        self.notes.iter().all(|(_, note)| note.reason != Kept::UNKNOWN)
+    }
+
     fn add(&mut self, cause: Cause, size: Size) {
         *self.causes.entry(cause).or_default() += size;
     }
@@ -203,7 +208,7 @@ fn explain_directory<'a>(
     };
     let usage = attempt();
     // A running broker renames segments while they are read.
-    let is_unreadable = usage.retention.is_some() && usage.notes.iter().any(|note| note.1.reason == Kept::UNKNOWN);
+    let is_unreadable = usage.retention.is_some() && !usage.is_evaluated();
     if broker.is_running && is_unreadable { attempt() } else { usage }
 }
 
@@ -311,7 +316,11 @@ fn stalled_segments(log: &Log<'_>, retention: Retention, first: usize, now_ms: i
 }
 
 fn stalled_note(retention: Retention, base: i64) -> Kept {
-    let why = if retention.has_cleaner { "it has been due for over an hour" } else { "log.cleaner.enable is false" };
+    let why = if retention.has_cleaner {
+        "the segments have been due for over an hour"
+    } else {
+        "log.cleaner.enable is false"
+    };
     Kept::new("stalled-cleaner", format!("compaction has not passed offset {base}; {why}"))
 }
 

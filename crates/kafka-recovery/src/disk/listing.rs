@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 use crate::file_names::{EPOCHS_FILE, METADATA_FILE, base_offset};
-use crate::files::{TEMP_SUFFIX, allocated, metadata, modified_ms};
+use crate::files::{TEMP_SUFFIX, allocated, list_names, metadata, modified_ms};
 
 const COMPANIONS: [&str; 4] = ["index", "timeindex", "txnindex", "snapshot"];
 const LEFTOVERS: [&str; 4] = [".deleted", ".cleaned", ".swap", TEMP_SUFFIX];
@@ -85,7 +85,7 @@ impl Listing {
             } else if let Some(base) = base_offset(&name, "log") {
                 let (closed_ms, companions) = (modified_ms, Vec::new());
                 listing.segments.push(Segment { base, size, modified_ms, closed_ms, has_index: false, companions });
-            } else if let Some(offset) = COMPANIONS.iter().find_map(|suffix| base_offset(&name, suffix)) {
+            } else if let Some(offset) = companion_offset(&name) {
                 listing.bookkeeping += size;
                 companions.push((offset, name.into_owned(), modified_ms));
             } else if name.starts_with(EPOCHS_FILE) || name.starts_with(METADATA_FILE) {
@@ -115,13 +115,7 @@ impl Listing {
     }
 }
 
-pub(super) fn list_names(directory: &Path) -> Result<Vec<std::ffi::OsString>> {
-    let entries = match std::fs::read_dir(directory) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(Error::io("list", directory))?,
-    };
-    entries
-        .map(|entry| entry.map(|entry| entry.file_name()))
-        .collect::<std::io::Result<_>>()
-        .map_err(Error::io("list", directory))
+/// The offset in the name of an index or a producer snapshot.
+pub(super) fn companion_offset(name: &str) -> Option<i64> {
+    COMPANIONS.iter().find_map(|suffix| base_offset(name, suffix))
 }

@@ -4,8 +4,9 @@
 //! before its transaction index. An empty segment at the log end exists before the last one goes. No checkpoint changes,
 //! because the log start follows the first segment.
 
-use super::archive::Archive;
+use super::archive::{Archive, last_run_ms};
 use super::broker::Broker;
+use super::listing::Listing;
 use super::partition::{Kept, Partition};
 use super::selection::{ExpiredSegment, Removal, Request};
 use crate::error::{Error, Result};
@@ -67,6 +68,19 @@ impl Broker {
             needs_recovery: found.needs_recovery,
             first_kept: planned.first_kept,
         }))
+    }
+}
+
+impl Removal {
+    /// How many of the segments, from the oldest, the partition lacks. `None` if it is unreadable, or if the broker has
+    /// run after `since_ms` and may have deleted some itself.
+    pub fn count_absent(&self, since_ms: i64) -> Option<usize> {
+        if last_run_ms(&self.log_dir).ok()? > Some(since_ms) {
+            return None;
+        }
+        let files = Listing::read(&self.log_dir.join(&self.directory)).ok()?;
+        let first = files.segments.first().map_or(i64::MAX, |segment| segment.base);
+        Some(self.segments.partition_point(|segment| segment.base < first))
     }
 }
 

@@ -65,8 +65,9 @@ pub struct TopicBytes {
     pub topic: String,
     pub partitions: u64,
     pub bytes: u64,
-    /// `None` if the settings are unknown, like the fields below.
+    /// `None` if a partition was not evaluated.
     pub expired_bytes: Option<u64>,
+    /// `None` if the settings are unknown, like the fields below.
     pub cleanup_policy: Option<&'static str>,
     /// -1 for no limit, as in Kafka.
     pub retention_ms: Option<i64>,
@@ -206,7 +207,7 @@ fn describe_topic(topic: &str, partitions: &[&Usage<'_>]) -> TopicBytes {
         topic: topic.to_owned(),
         partitions: count,
         bytes: partitions.iter().map(|usage| usage.log_bytes).sum(),
-        expired_bytes: retention.map(|_| expired),
+        expired_bytes: (retention.is_some() && partitions.iter().all(|usage| usage.is_evaluated())).then_some(expired),
         cleanup_policy: retention.map(|retention| match (retention.compacts, retention.deletes) {
             (true, true) => "compact,delete",
             (true, false) => "compact",

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::archive::{FORMAT, MANIFEST, Manifest, check_space, copy_file_as, last_run_ms};
+use super::archive::{MANIFEST, Manifest, check_space};
 use super::broker::{Access, Broker};
-use super::listing::{Listing, Segment};
+use super::copies::{SavedSegment, restore_file};
 use super::partition::{Kept, Partition};
-use super::selection::Removal;
-use crate::checkpoint::{format_offsets, read_if_exists};
+use super::selection::{ExpiredSegment, Removal};
+use crate::checkpoint::format_offsets;
 use crate::discover::LogDir;
 use crate::error::{Error, Result};
 use crate::file_names::{LOG_STARTS, segment_file};
@@ -30,8 +30,9 @@ pub struct Missing<'a> {
     removal: &'a Removal,
     partition: Partition<'a>,
     source: PathBuf,
-    /// In offset order.
-    segments: Vec<Segment>,
+    /// Newest first, as far as they are intact.
+    segments: Vec<(ExpiredSegment, SavedSegment)>,
+    blocked: Option<Kept>,
 }
 
 impl Restore {
@@ -40,31 +41,17 @@ impl Restore {
     /// # Errors
     /// If it is no such directory, or if the broker runs or has run since. Its new log start may then be that of all replicas.
     pub fn open(path: &Path, access: Access) -> Result<Self> {
-        let file = path.join(MANIFEST);
         let hint = "give the directory that `trimtab apply` printed, which is named after the plan's id";
-        let bytes = read_if_exists(&file)?
+        let manifest = Manifest::read(path)?
             .ok_or_else(|| Error::setting(path.display().to_string(), format!("it has no {MANIFEST}; {hint}")))?;
-        let manifest: Manifest =
-            serde_json::from_slice(&bytes).map_err(|error| Error::io("read", &file)(error.into()))?;
-        if manifest.format != FORMAT {
-            return Err(Error::setting(
-                file.display().to_string(),
-                "its format is unknown; use the trimtab version that wrote it",
-            ));
-        }
         let broker = Broker::open(&manifest.last_run_ms.keys().cloned().collect::<Vec<_>>(), None, access)?;
-        let hint = "read the moved records with kafka-dump-log, and produce them again if they are needed";
-        for (dir, moved_ms) in &manifest.last_run_ms {
-            if (broker.cluster_id(), broker.node_id()) != (&manifest.cluster_id, &manifest.broker) {
-                return Err(Error::refused(
-                    dir,
-                    "the segments were moved from another broker",
-                    "restore them on that one",
-                ));
-            } else if last_run_ms(dir)? != *moved_ms {
-                return Err(Error::refused(dir, "the broker has run since the segments were moved", hint));
-            }
+        if (broker.cluster_id(), broker.node_id()) != (&manifest.cluster_id, &manifest.broker) {
+            let why = "the segments were moved from another broker";
+            return Err(Error::refused(&broker.dirs[0].path, why, "restore them on that one"));
         }
+        manifest.check_broker_has_not_run(
+            "read the moved records with kafka-dump-log, and produce them again if they are needed",
+        )?;
         Ok(Self { path: path.to_path_buf(), manifest, broker })
     }
 
@@ -109,50 +96,61 @@ impl Restore {
             ));
         }
         let source = self.path.join(&directory.name);
-        let mut segments = Listing::read(&source)?.segments;
-        segments.retain(|segment| segment.base < first);
-        if !segments
-            .iter()
-            .map(|saved| (saved.base, saved.size.bytes))
-            .eq(wanted.iter().map(|planned| (planned.base, planned.bytes)))
-        {
-            let why =
-                format!("a segment in {} is missing or has changed its size; put it back first", source.display());
-            return Err(Kept::new("changed", why));
+        let mut missing = Missing { removal, partition, source, segments: Vec::new(), blocked: None };
+        for planned in wanted.into_iter().rev() {
+            match SavedSegment::verify(&missing.source, planned.base) {
+                Ok(saved) => missing.segments.push((*planned, saved)),
+                Err(damage) => {
+                    let why = format!(
+                        "{damage}, so segment {} and older ones are not restored; put the original file back and run \
+                         again, or read those segments with kafka-dump-log",
+                        planned.base
+                    );
+                    missing.blocked = Some(Kept::new("damaged", why));
+                    break;
+                }
+            }
         }
-        Ok(Some(Missing { removal, partition, source, segments }))
+        match missing.blocked {
+            Some(kept) if missing.segments.is_empty() => Err(kept),
+            _ => Ok(Some(missing)),
+        }
     }
 }
 
 impl Missing<'_> {
     /// The length of the segments.
     pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.size.bytes).sum()
+        self.segments.iter().map(|(_, saved)| saved.log.bytes).sum()
     }
 
-    /// The base offsets of the segments.
-    pub fn bases(&self) -> Vec<i64> {
-        self.segments.iter().map(|segment| segment.base).collect()
+    /// The segments that [`Self::execute`] restores, in offset order.
+    pub fn segments(&self) -> Vec<ExpiredSegment> {
+        self.segments.iter().rev().map(|(planned, _)| *planned).collect()
     }
 
-    /// Copies the segments back. The broker must be locked.
+    /// Why older segments cannot be restored.
+    pub fn blocked(&self) -> Option<&Kept> {
+        self.blocked.as_ref()
+    }
+
+    /// Copies the segments back. The broker must be locked. `restored` counts them from the newest, also after an error.
     ///
     /// # Errors
     /// If a file cannot be copied. The partition is then intact, but shorter.
-    pub fn execute(&self) -> Result<()> {
+    pub fn execute(&self, restored: &mut usize) -> Result<()> {
         let path = &self.partition.path;
         self.partition.broker.complete_locks()?;
         self.restore_log_start()?;
         let owner = Owner::of_path(&self.partition.log_path(0))?;
-        let copy = |name: &str| {
-            copy_file_as(&self.source, path, name, u64::MAX, |_, temporary| owner.create_for_broker(temporary))
-        };
-        for segment in self.segments.iter().rev() {
+        let copy = |name: &str, checksum| restore_file(&self.source, path, name, checksum, owner);
+        for (planned, saved) in &self.segments {
             // An interrupted removal can leave an index that the broker must not trust.
-            remove(&path.join(segment_file(segment.base, "index")))?;
-            segment.companions.iter().try_for_each(|name| copy(name))?;
+            remove(&path.join(segment_file(planned.base, "index")))?;
+            saved.companions.iter().try_for_each(|(name, checksum)| copy(name, *checksum))?;
             sync_dir(path)?;
-            copy(&segment_file(segment.base, "log"))?;
+            copy(&segment_file(planned.base, "log"), saved.log)?;
+            *restored += 1;
             sync_dir(path)?;
         }
         Ok(())
@@ -161,7 +159,7 @@ impl Missing<'_> {
     /// A recovery drops a log start that is not inside the first segment. Without it, deleted records would reappear.
     fn restore_log_start(&self) -> Result<()> {
         let (path, log_start) = (&self.partition.dir.path, self.removal.log_start);
-        if self.segments.first().is_none_or(|first| log_start <= first.base) {
+        if self.segments.last().is_none_or(|(oldest, _)| log_start <= oldest.base) {
             return Ok(());
         }
         let mut starts = LogDir::open(path, false)?.log_starts;

@@ -8,6 +8,7 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
+use super::exposure::Exposure;
 use super::log::Log;
 use super::partition::{Kept, Partition, is_internal};
 use super::report::PartitionBytes;
@@ -26,6 +27,16 @@ pub struct Override {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`.
     pub retention_bytes: Option<i64>,
+}
+
+impl Override {
+    pub(super) fn limits(self, retention: Retention, floor: Floor) -> Limits {
+        Limits {
+            ms: self.retention_ms.map_or(retention.ms, |ms| (ms >= 0).then_some(ms)),
+            bytes: self.retention_bytes.map_or(retention.bytes, |bytes| u64::try_from(bytes).ok()),
+            floor,
+        }
+    }
 }
 
 /// Looks up the protections and rules for a topic and partition number.
@@ -92,8 +103,8 @@ pub struct Selection {
     pub kept: Vec<(PathBuf, Kept)>,
     /// The partitions that are largest after the removals, of those to which a shorter retention could apply.
     pub largest: Vec<PartitionBytes>,
-    /// The bytes that a protection or rule keeps from trimtab, but that the broker's own retention deletes.
-    pub exposed: Vec<PartitionBytes>,
+    /// What the operator keeps from trimtab, but the broker can delete.
+    pub exposed: Vec<Exposure>,
     /// The number of topics, without internal ones.
     pub scanned_topics: u64,
     /// The length of all segments.
@@ -111,7 +122,6 @@ pub(super) struct Evaluation {
     pub(super) needs_recovery: Vec<bool>,
     /// The bytes that stay, if a shorter retention could remove them.
     remaining: Option<u64>,
-    exposed: u64,
 }
 
 impl Broker {
@@ -141,7 +151,7 @@ impl Broker {
         };
         let evaluated: Vec<_> = directories.par_iter().map(evaluate).collect();
         let scanned_topics = topics.iter().filter(|topic| !is_internal(topic)).count() as u64;
-        let mut selection = Selection { scanned_topics, ..Selection::default() };
+        let mut selection = Selection { scanned_topics, exposed: self.find_exposed(request), ..Selection::default() };
         for ((dir, directory), (bytes, found)) in directories.iter().zip(evaluated) {
             let path = dir.path.join(&directory.name);
             selection.scanned_bytes += bytes;
@@ -149,9 +159,6 @@ impl Broker {
             selection.largest.extend(
                 found.remaining.filter(|bytes| *bytes > 0).map(|bytes| PartitionBytes { path: path.clone(), bytes }),
             );
-            selection
-                .exposed
-                .extend((found.exposed > 0).then(|| PartitionBytes { path: path.clone(), bytes: found.exposed }));
             selection.kept.extend(found.kept.map(|kept| (path, kept)));
         }
         // Replacing an active segment needs an inode and a directory entry, so other removals make room first.
@@ -218,13 +225,7 @@ impl Partition<'_> {
             return Err(Kept::new("moving", "the partition is in two log dirs; the broker must finish the move"));
         }
         let retention = check_deletes(topic, self.retention()?)?;
-        let floor = match (request.guard)(topic, self.directory.partition) {
-            Ok(floor) => floor,
-            Err(kept) => {
-                let exposed = self.estimate_expired(retention, request.now_ms);
-                return Ok(Evaluation { kept: Some(kept), exposed, ..Evaluation::default() });
-            }
-        };
+        let floor = (request.guard)(topic, self.directory.partition)?;
         if self.files.has_swap {
             return Err(Kept::new(
                 Kept::UNKNOWN,
@@ -232,11 +233,7 @@ impl Partition<'_> {
             ));
         }
         let given = request.overrides.get(topic).copied().unwrap_or_default();
-        let limits = Limits {
-            ms: given.retention_ms.map_or(retention.ms, |ms| (ms >= 0).then_some(ms)),
-            bytes: given.retention_bytes.map_or(retention.bytes, |bytes| u64::try_from(bytes).ok()),
-            floor,
-        };
+        let limits = given.limits(retention, floor);
         let mut log = Log::estimate(self)?;
         let Expired { reasons, blocked } = find_verified(&mut log, limits, request.now_ms)?;
         let segments = reasons.iter().zip(&log.extent.segments);
@@ -250,25 +247,12 @@ impl Partition<'_> {
                 segments.map(|(reason, &(base, bytes))| ExpiredSegment { base, bytes, reason: *reason }).collect(),
             )?
         };
-        let is_bound = blocked.as_ref().is_some_and(|kept| kept.reason == Kept::RULE);
         Ok(Evaluation {
-            exposed: if is_bound {
-                self.estimate_expired(retention, request.now_ms).saturating_sub(removal.bytes())
-            } else {
-                0
-            },
             remaining: blocked.is_none().then(|| log.extent.bytes() - removal.bytes()),
             needs_recovery: (0..reasons.len()).map(|at| log.needs_recovery(at)).collect(),
             removal: (!reasons.is_empty()).then_some(removal),
             kept: blocked,
         })
-    }
-
-    /// The bytes that the broker would delete, as far as they can be read.
-    fn estimate_expired(&self, retention: Retention, now_ms: i64) -> u64 {
-        let Ok(log) = Log::estimate(self) else { return 0 };
-        let count = log.estimate_expired(&log.extent, retention.into(), now_ms).reasons.len();
-        log.extent.segments[..count].iter().map(|segment| segment.1).sum()
     }
 
     fn removal(&self, segments: Vec<ExpiredSegment>) -> Result<Removal> {

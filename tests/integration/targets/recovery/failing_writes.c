@@ -2,7 +2,7 @@
 //
 // FAIL_AT is the number of that call, from 1. FAIL_WITH is "error" (EIO, once), "full" (ENOSPC, also for every later
 // call that takes space) or "kill". The name of the call that failed is written to standard error. With "list", no
-// call fails and each is written there.
+// call fails and each is written there. With "read", only reads are counted, and one fails with EIO.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -25,6 +25,7 @@ static atomic_long calls;
 static bool fails(const char *call, const char *path, bool takes_space) {
     const char *below = getenv("FAIL_BELOW"), *with = getenv("FAIL_WITH");
     if (strncmp(path, below, strlen(below)) != 0) return false;
+    if ((strcmp(with, "read") == 0) != (strcmp(call, "read") == 0)) return false;
     long number = ++calls, at = atol(getenv("FAIL_AT"));
     bool full = strcmp(with, "full") == 0;
     if (strcmp(with, "list") == 0) {
@@ -62,6 +63,10 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
     REAL(pwrite64)(fd, bytes, count / 2, at);
     errno = cause;
     return -1;
+}
+
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
+    return fails_on("read", fd, false) ? -1 : REAL(pread64)(fd, bytes, count, at);
 }
 
 ssize_t write(int fd, const void *bytes, size_t count) {

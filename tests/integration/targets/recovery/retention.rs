@@ -3,8 +3,9 @@
 mod fixture;
 mod free;
 mod full_disk;
+mod holds;
 pub(super) mod kills;
 pub(super) mod report;
-mod restore;
+pub(super) mod restore;
 mod soak;
 pub(super) mod twins;

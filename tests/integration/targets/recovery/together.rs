@@ -24,6 +24,7 @@ fn run_scenarios(small_disk: Option<&Path>) {
         failing_writes::failure_at_any_write_does_not_change_what_kafka_loads(loader),
         retention::twins::freeing_leaves_what_kafkas_retention_leaves(loader),
         retention::kills::failure_at_any_write_leaves_an_unbroken_log(loader),
+        retention::restore::damaged_copy_never_reaches_the_broker(loader),
     ];
     if let Some(disk) = small_disk {
         let on_disk = move || {

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::internal::systems::{KAFKA, Profile};
+use trimtab_runtime::internal::systems::KAFKA;
 use trimtab_state::activity::DEFAULT_TARGETS;
 use trimtab_state::internal::NameCheck;
 use trimtab_state::protections::apply_to_all;
@@ -21,6 +21,7 @@ use super::selection::{clusters_of_name, only_target};
 use super::table::{print, printable, table};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
+use crate::config::kafka::is_kafka;
 use crate::error::describe_error;
 use crate::process::{Process, guarded_target};
 use crate::wiring::{self, StoreAccess};
@@ -76,10 +77,6 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
         secured::report(context, config, args.subject.as_deref().unwrap_or_default(), &name).await;
     }
     Ok(Exit::Done)
-}
-
-fn is_kafka(name: &str) -> bool {
-    Profile::of_subject(name) == Some(KAFKA)
 }
 
 /// Prints whether a name matches anything on these targets, and returns the result for each.

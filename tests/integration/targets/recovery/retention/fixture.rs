@@ -98,6 +98,18 @@ impl StoppedBroker {
         Dir::fixture(&self.dir).partition(partition).file(base, suffix)
     }
 
+    pub(super) fn log_bytes(&self, partition: &str) -> u64 {
+        self.bases(partition).iter().map(|base| self.file(partition, *base, "log").metadata().unwrap().len()).sum()
+    }
+
+    /// Makes the first time index fail every read, also for root.
+    pub(super) fn make_unreadable(&self, partition: &str) {
+        let index = self.file(partition, 0, "timeindex");
+        fs::remove_file(&index).unwrap();
+        // Some file systems give an empty directory the length 0.
+        fs::create_dir_all(index.join("an-entry-with-a-long-name")).unwrap();
+    }
+
     /// Appends a `ConfigRecord` to the metadata log.
     pub(super) fn set_topic(&self, topic: &str, key: &str, value: &str) {
         let strings = [topic, key, value].map(|text| [&[text.len() as u8 + 1][..], text.as_bytes()].concat());

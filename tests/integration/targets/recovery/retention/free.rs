@@ -8,7 +8,8 @@ use super::fixture::{
     ALL_EXPIRED, APPLY, METADATA, METADATA_LOG, PLAIN, StoppedBroker, TXN, append_torn_batch, set_offset,
 };
 use crate::recovery::damage::{UNIQUE, batches, cut, flip, poke};
-use crate::recovery::support::{content, differences};
+use crate::recovery::failing_writes::run_failing;
+use crate::recovery::support::{build_preload, content, differences};
 
 #[test]
 fn only_partitions_under_the_brokers_retention_are_freed() {
@@ -135,48 +136,21 @@ fn damage_keeps_its_segment_unless_it_is_an_unfinished_write() {
 }
 
 #[test]
-fn protections_and_rules_bind_the_plan_and_its_execution() {
-    let all =
-        [PLAIN, "lab-plain-0-1", TXN, "lab-gzip-1-0", "lab-idem-5-0", "lab-lz4-3-0", "lab-zstd-4-0", "lab-ooo-9-0"];
-    let broker = StoppedBroker::new(&all, ALL_EXPIRED);
-    let config = "protect = ['kafka://lab-gzip-*']\n[[rules]]\nmatch = ['lab-idem-5']\naction = 'keep'\n\
-                  [[rules]]\nmatch = ['kafka://lab-lz4-3']\nsize = '30KiB'\n[[rules]]\nmatch = ['lab-ooo-9']\nretention = '36500d'\n";
-    fs::write(broker.other.path().join("trimtab.toml"), config).unwrap();
-    let _ = broker.run("protect kafka://lab-plain-0/1 --by legal").exits(0);
-    let _ = broker.run("protect kafka://lab-plian-0 --by legal").exits(0);
-    let planned = broker.plan("--config trimtab.toml --exclude lab-zstd-4-0 --exclude typo").exits(0);
-    assert_eq!(planned.err.matches("matches no partition").count(), 2, "{planned:?}");
-    assert!(planned.out.contains("2 stored protections") && planned.err.contains("the broker deletes their expired"));
-    assert_eq!(broker.saved_plan()["selection"]["exposed"].as_array().unwrap().len(), 6);
-    assert_eq!(broker.planned(), ["lab-lz4-3-0", PLAIN, TXN]);
-
-    let _ = broker.run("protect lab-txn-6 --by legal").exits(0);
-    let before = (broker.bases(TXN), broker.bases("lab-plain-0-1"));
-    // Another state directory lacks the protections of the plan's.
-    assert!(broker.run(&format!("{APPLY} --state-dir new")).exits(2).err.contains("is protected in"));
-    let applied = broker.run(&format!("{APPLY} --config trimtab.toml")).exits(4);
-    assert!(applied.out.contains("skipped  lab-txn-6-0: legal protects"), "{applied:?}");
-    assert!(applied.err.contains("and 2 more, but the broker deletes"), "{applied:?}");
-    assert_eq!((broker.bases(TXN), broker.bases("lab-plain-0-1")), before);
-    assert_eq!((broker.bases(PLAIN).len(), broker.bases("lab-lz4-3-0").len()), (1, 3));
-
-    assert!(broker.run("protect --list").exits(0).out.contains("kafka://lab-plain-0/1"));
-    assert!(broker.plan("--state-dir typo").exits(0).out.contains("3 stored protections"));
-    let _ = broker.run("protect kafka://lab-plain-0/1 --by legal --remove").exits(0);
-    let _ = broker.plan("").exits(0);
-    assert!(broker.planned().contains(&"lab-plain-0-1".to_owned()));
-}
-
-#[test]
-fn protection_survives_named_targets_and_a_replaced_state_directory() {
-    let broker = StoppedBroker::new(&[PLAIN, TXN], ALL_EXPIRED);
-    let config =
-        "state_dir = 'configured'\n[targets.east]\nsystem = 'jetstream'\njetstream.url = 'nats://127.0.0.1:1'\n";
-    fs::write(broker.other.path().join("trimtab.toml"), config).unwrap();
-    let _ = broker.run("protect kafka://lab-txn-6 --by legal --config trimtab.toml").exits(0);
-    for flags in ["--config trimtab.toml", "--config trimtab.toml --state-dir spare"] {
-        let _ = broker.plan(flags).exits(0);
-        assert_eq!(broker.planned(), [PLAIN], "{flags}");
+fn passing_read_error_never_selects_a_damaged_segment() {
+    let (broker, tools) = (StoppedBroker::new(&[PLAIN], ALL_EXPIRED), tempfile::tempdir().unwrap());
+    let (bases, preload) = (broker.bases(PLAIN), build_preload(tools.path(), "failing_writes"));
+    let damaged = *bases.last().unwrap();
+    set_offset(&broker.dir, "recovery-point-offset-checkpoint", PLAIN, Some(damaged));
+    flip(&broker.file(PLAIN, damaged, "log"), batches(&broker.file(PLAIN, damaged, "log"))[1].0 + 70);
+    for at in 1.. {
+        let plan = broker.command("disk free --properties server.properties --output json");
+        let ended = run_failing(plan, &broker.file(PLAIN, bases[1], ""), &preload, "read", at).exits(4);
+        let first_kept = ended.json()["selection"]["removals"][0]["first_kept"].as_i64().unwrap();
+        if !ended.err.contains("injected: ") {
+            assert!(at > 3 && first_kept == damaged, "{at}: {ended:?}");
+            break;
+        }
+        assert_eq!(first_kept, bases[1], "read {at}");
     }
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
+use serde_json::Value;
 use trimtab_tests::kafka::{LoadOptions, LoadedLog, Loader, copy};
 
 use super::fixture::{ALL_EXPIRED, APPLY, PLAIN, StoppedBroker, TXN, append_torn_batch, set_offset};
@@ -11,10 +13,10 @@ use crate::recovery::damage::UNIQUE;
 use crate::recovery::failing_writes::{Selection, parse_writes, run_failing};
 use crate::recovery::support::{FIXTURE_NOW, build_preload, recover_dirs};
 
-type Logs = BTreeMap<String, LoadedLog>;
+pub(super) type Logs = BTreeMap<String, LoadedLog>;
 
 /// Loads a copy, because a load changes the files.
-fn load_copy(loader: &Loader, broker: &StoppedBroker) -> Logs {
+pub(super) fn load_copy(loader: &Loader, broker: &StoppedBroker) -> Logs {
     let top = tempfile::tempdir_in(&broker.other).unwrap();
     let dir = top.path().join("logs");
     copy(&broker.dir, &dir).unwrap();
@@ -22,7 +24,7 @@ fn load_copy(loader: &Loader, broker: &StoppedBroker) -> Logs {
     loader.read_logs(&options, false).unwrap()
 }
 
-fn assert_is_end_of(original: &Logs, found: &Logs, case: &str) {
+pub(super) fn assert_is_end_of(original: &Logs, found: &Logs, case: &str) {
     for (name, whole) in original {
         let start = found[name].start;
         let aborted = whole.aborted.iter().filter(|txn| txn.0 >= start).map(|txn| (txn.0, txn.1, txn.2.max(start)));
@@ -86,4 +88,43 @@ pub(in crate::recovery) fn failure_at_any_write_leaves_an_unbroken_log(loader: &
         let renamed = writes.iter().filter(is_log).position(|write| write.call == "rename").unwrap();
         [steps[renamed], steps[renamed + 1], steps[renamed + 1] + 2].map(|at| ("kill", at)).into()
     });
+}
+
+#[test]
+fn next_run_records_what_a_killed_one_did() {
+    let (broker, tools) = (StoppedBroker::new(&[PLAIN], ALL_EXPIRED), tempfile::tempdir().unwrap());
+    let (bases, preload) = (broker.bases(PLAIN), build_preload(tools.path(), "failing_writes"));
+    let third = broker.file(PLAIN, bases[2], "log");
+    let kill =
+        |line: &str| assert!(run_failing(broker.command(line), &third, &preload, "kill", 1).err.contains("injected"));
+    let total = broker.log_bytes(PLAIN);
+    let _ = broker.plan("--move-to moved").exits(0);
+    kill(APPLY);
+    let left = broker.log_bytes(PLAIN);
+    let _ = broker.apply().exits(0);
+    let restore = format!("disk restore {} --apply", broker.archive());
+    kill(&restore);
+    let _ = broker.run(&restore).exits(0);
+
+    // Once the broker has run, its own retention can be the cause of a missing segment.
+    let _ = broker.plan("--move-to moved").exits(0);
+    kill(APPLY);
+    let checkpoint = fs::File::open(broker.dir.join("replication-offset-checkpoint")).unwrap();
+    checkpoint.set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
+    let refused = broker.apply();
+
+    let listed = broker.run("audit list --output json").exits(0).out;
+    let actions = Vec::from_iter(listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
+    let results = actions.iter().map(|action| (action["status"].as_str().unwrap(), action["freed_bytes"].as_u64()));
+    assert_eq!(
+        Vec::from_iter(results),
+        [
+            ("failed", Some(total - left)),
+            ("done", Some(left)),
+            ("failed", Some(0)),
+            ("done", Some(0)),
+            ("failed", None)
+        ]
+    );
+    assert!(refused.exits(2).err.contains("could not be restored") && broker.log_bytes(PLAIN) == left);
 }

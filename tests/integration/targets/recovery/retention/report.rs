@@ -104,6 +104,15 @@ fn unknown_retention_makes_the_report_incomplete() {
 }
 
 #[test]
+fn expired_size_of_an_unreadable_topic_is_unknown() {
+    let broker = StoppedBroker::new(&[PLAIN, TXN], ALL_EXPIRED);
+    broker.make_unreadable(PLAIN);
+    let report = broker.run(&format!("{REPORT} --output json")).exits(4).json();
+    let expired = ["lab-plain-0", "lab-txn-6"].map(|name| topic(&report, name)["expired_bytes"].as_u64());
+    assert_eq!(expired, [None, Some(broker.log_bytes(TXN))]);
+}
+
+#[test]
 fn time_limit_is_projected_from_the_write_rate() {
     let broker = StoppedBroker::new(&[PLAIN], "log.retention.hours=48\nlog.roll.hours=2");
     // The first batch is 10 hours older than the last. No checksum is verified.

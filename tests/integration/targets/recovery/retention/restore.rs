@@ -1,10 +1,13 @@
 //! `disk free --move-to` and `disk restore`.
 
 use std::fs;
+use std::path::Path;
 
-use trimtab_tests::kafka::copy;
+use trimtab_tests::kafka::{Loader, copy};
 
 use super::fixture::{ALL_EXPIRED, PLAIN, StoppedBroker, TXN, set_offset};
+use super::kills::{assert_is_end_of, load_copy};
+use crate::recovery::damage::{cut, flip};
 use crate::recovery::support::{content, differences, recover_dirs};
 
 fn move_segments(broker: &StoppedBroker, flags: &str) -> String {
@@ -28,9 +31,8 @@ fn moved_segments_return_unchanged_and_deleted_records_do_not() {
     set_offset(&broker.dir, "log-start-offset-checkpoint", PLAIN, Some(0));
     let _ = broker.run(&restore).exits(0);
     assert_eq!(differences(&untouched, &broker.dir), Vec::<String>::new());
-    let modified = |dir: &std::path::Path| {
-        dir.join(PLAIN).join("00000000000000000000.log").metadata().unwrap().modified().unwrap()
-    };
+    let modified =
+        |dir: &Path| dir.join(PLAIN).join("00000000000000000000.log").metadata().unwrap().modified().unwrap();
     assert_eq!(modified(&untouched), modified(&broker.dir));
     assert!(broker.run(&restore).exits(0).out.contains("has all the segments"));
     assert!(broker.run("audit list").exits(0).out.contains("restore-segments"));
@@ -48,7 +50,7 @@ fn restore_never_leaves_a_hole_or_follows_a_start() {
     );
     fs::rename(&saved, &aside).unwrap();
     assert!(broker.run(&first).exits(4).out.contains("hole") && broker.run(&second).exits(4).out.contains("missing"));
-    assert_eq!(broker.bases(PLAIN), [324]);
+    assert_eq!(broker.bases(PLAIN), Vec::from_iter(bases.iter().copied().filter(|base| *base > 217).chain([324])));
     fs::rename(&aside, &saved).unwrap();
     let _ = broker.run(&second).exits(0);
     assert!(broker.bases(PLAIN).len() > 2 && [&bases[..], &[324]].concat().ends_with(&broker.bases(PLAIN)));
@@ -65,4 +67,32 @@ fn destination_must_be_on_another_volume() {
     {
         assert!(broker.plan(&format!("--move-to {}", destination.display())).exits(2).err.contains("--move-to"));
     }
+}
+
+/// Without its transaction index, a segment's aborted records would be served as committed.
+pub(in crate::recovery) fn damaged_copy_never_reaches_the_broker(loader: &Loader) {
+    let broker = StoppedBroker::new(&[TXN], ALL_EXPIRED);
+    let _ = recover_dirs(&[&broker.dir], &[]).exits(0);
+    let (original, bases) = (load_copy(loader, &broker), broker.bases(TXN));
+    let has = |at: usize, suffix| broker.file(TXN, bases[at], suffix).exists();
+    let at = (1..bases.len() - 1).find(|at| has(*at, "txnindex") && has(*at, "snapshot")).unwrap();
+    let restore = move_segments(&broker, "");
+    let directory = broker.other.path().join(broker.archive()).join(TXN);
+    let saved = |suffix: &str| directory.join(format!("{:020}.{suffix}", bases[at]));
+    let damages: [fn(&Path); 3] = [|file| fs::remove_file(file).unwrap(), |file| flip(file, 9), |file| cut(file, 0)];
+    for file in ["txnindex", "log", "snapshot", "checksums.json"].map(saved) {
+        let intact = fs::read(&file).unwrap();
+        for damage in damages {
+            damage(&file);
+            let ended = broker.run(&restore).exits(4);
+            assert!(ended.out.contains(file.file_name().unwrap().to_str().unwrap()), "{ended:?}");
+            assert_eq!(broker.bases(TXN)[0], bases[at + 1], "{ended:?}");
+            fs::write(&file, &intact).unwrap();
+        }
+    }
+    assert_is_end_of(&original, &load_copy(loader, &broker), "the intact segments");
+
+    flip(&saved("timeindex"), 3);
+    let _ = broker.run(&restore).exits(0);
+    assert!(!has(at, "index") && !has(at, "timeindex") && load_copy(loader, &broker) == original);
 }

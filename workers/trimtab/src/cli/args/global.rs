@@ -104,10 +104,7 @@ impl Global {
         if let Some(name) = self.target.first() {
             anyhow::bail!(Usage(format!("a Kafka broker belongs to no target; remove --target {name}")));
         }
-        let mut config = ProcessConfig::load(self.config.as_deref())?;
-        (config.system, config.targets, config.pulsar, config.jetstream) = Default::default();
-        config.follow.enabled = false;
-        self.complete(config)
+        self.complete(ProcessConfig::load(self.config.as_deref())?.into_kafka())
     }
 
     /// The state directory of the configuration, if `--state-dir` replaces it.

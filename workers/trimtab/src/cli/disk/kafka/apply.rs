@@ -1,12 +1,9 @@
 //! `apply` for a plan of `disk free`: removes exactly the planned segments, if the broker's retention still would.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
 use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
-use trimtab_policy::PROTECTED;
-use trimtab_recovery::internal::{Access, Archive, Broker, Kept, Removal, Request, Revalidated};
+use trimtab_recovery::internal::{Access, Archive, Broker, Guard, Kept, Removal, Request, Revalidated};
 use trimtab_runtime::clock::{Clock, timestamp};
 
 use super::plan_file::FreePlan;
@@ -26,6 +23,7 @@ pub(crate) async fn apply(context: &Context, args: &ApplyArgs, plan: &FreePlan) 
     config.override_bus(args.nats.as_deref());
     if plan.selection.removals.is_empty() {
         println!("The plan has no actions to execute.");
+        text::warn_of_exposure(&plan.selection.exposed);
         return Ok(Exit::Done);
     }
     check_plan(plan, &config)?;
@@ -74,6 +72,7 @@ async fn remove_all(
     drop(protections.read().await?);
     let verdict = if plan.move_to.is_some() { "move-segments" } else { "delete-segments" };
     let records = Records { journal: protections.process.open_forwarded_log(LOG)?, broker, run: plan.id, verdict };
+    records.conclude_interrupted().await?;
     let archive =
         plan.archive().map(|path| Archive::create(broker, &path, removals)).transpose().map_err(usage_unless_busy)?;
     records.approve(removals.len(), plan.bytes()).await?;
@@ -86,24 +85,18 @@ async fn remove_all(
     }
     let [done, skipped, failed] = [Status::Done, Status::Skipped, Status::Failed]
         .map(|status| changes.iter().filter(|change| change.status == status).count());
+    // More can have expired or been protected since the plan.
+    let holds = protections.read().await?;
+    let exposed = broker.find_exposed(run.request(&|topic, partition| holds.look_up(topic, partition)));
     if !context.json() {
         println!(
             "\n{done} done, {skipped} skipped, {failed} failed; {} freed",
             size(changes.iter().map(|change| change.bytes).sum())
         );
         println!("{}", text::free_space(broker));
-        print_next_steps(plan, done > 0);
+        print_next_steps(context, plan, done > 0, !exposed.is_empty());
     }
-    let is_held = |change: &Change| {
-        change.reason.as_ref().is_some_and(|kept| [PROTECTED, Kept::RULE].contains(&kept.reason.as_str()))
-    };
-    let held = removals
-        .iter()
-        .zip(&changes)
-        .filter(|(_, change)| is_held(change))
-        .map(|(removal, _)| removal.log_dir.join(&removal.directory));
-    let exposed = BTreeSet::from_iter(plan.exposed_paths().into_iter().chain(held));
-    text::exposure(&Vec::from_iter(exposed)).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    text::warn_of_exposure(&exposed);
     if changes.len() < removals.len() {
         let (left, planned) = (removals.len() - changes.len(), count(removals.len(), "planned action"));
         eprintln!("interrupted: {left} of {planned} did not run; apply the plan again to continue");
@@ -115,16 +108,18 @@ async fn remove_all(
     })
 }
 
-fn print_next_steps(plan: &FreePlan, has_freed: bool) {
+fn print_next_steps(context: &Context, plan: &FreePlan, has_freed: bool, is_exposed: bool) {
     if let Some(archive) = plan.archive() {
-        let archive = text::quoted(&archive);
+        let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
         println!(
-            "The segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}` can bring them back."
+            "The segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
+             bring them back."
         );
     }
     if has_freed {
+        let lead = if is_exposed { "First save the kept data that the warning names. Then" } else { "Next," };
         println!(
-            "Next, start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all that \
+            "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all that \
              it has missed, so compare its size with the leader's first.",
             text::quoted(&plan.properties)
         );
@@ -140,11 +135,16 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn request<'a>(&'a self, guard: &'a Guard<'a>) -> Request<'a> {
+        Request { now_ms: Clock::system().now_ms(), overrides: &self.plan.overrides, guard }
+    }
+
     /// Fails only if the protections cannot be read or the audit log cannot be written.
     async fn remove(&self, removal: &Removal) -> anyhow::Result<Change> {
-        let (mut change, guard) = (Change::of(removal), self.protections.read().await?);
-        let request = Request { now_ms: Clock::system().now_ms(), overrides: &self.plan.overrides, guard: &guard };
-        match self.broker.revalidate(removal, request) {
+        let (mut change, holds) = (Change::of(removal), self.protections.read().await?);
+        let revalidated =
+            self.broker.revalidate(removal, self.request(&|topic, partition| holds.look_up(topic, partition)));
+        match revalidated {
             Ok(None) => {
                 change.end_with(Status::Done, Kept::new("gone", "the segments were removed earlier"));
                 return Ok(change);
@@ -152,7 +152,7 @@ impl Run<'_> {
             Ok(Some(due)) => self.execute(removal, &due, &mut change).await?,
             Err(kept) => change.end_with(Status::Skipped, kept),
         }
-        self.records.conclude(&change, change.bytes).await?;
+        self.records.conclude(&change, Some(change.bytes)).await?;
         Ok(change)
     }
 
@@ -161,7 +161,7 @@ impl Run<'_> {
         let evidence = json!({ "removal": remaining, "move_to": self.plan.archive(), "override": self.plan.overrides.get(&removal.topic) });
         self.records.intend(change, remaining.bytes(), self.describe(&remaining), evidence).await?;
         // Revalidation can take minutes, in which a protection may have been added.
-        if let Err(kept) = self.protections.read().await?(&removal.topic, removal.partition) {
+        if let Err(kept) = self.protections.read().await?.look_up(&removal.topic, removal.partition) {
             change.end_with(Status::Skipped, kept);
             return Ok(());
         }
@@ -169,8 +169,7 @@ impl Run<'_> {
         if let Err(error) = due.execute(self.archive.as_ref(), &mut removed) {
             change.end_with(Status::Failed, Kept::new("error", error.to_string()));
         }
-        change.segments = remaining.segments[..removed].iter().map(|segment| segment.base).collect();
-        change.bytes = remaining.segments[..removed].iter().map(|segment| segment.bytes).sum();
+        change.count(&remaining.segments[..removed]);
         Ok(())
     }
 

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use trimtab_events::internal::count;
 use trimtab_policy::PolicyConfig;
-use trimtab_recovery::internal::{Access, Archive, Broker, Expiry, Kept, Override, Removal, Request, Selection};
+use trimtab_recovery::internal::{Access, Archive, Expiry, Kept, Override, Removal, Request, Selection};
 use trimtab_runtime::clock::Clock;
 
 use super::plan_file::{FORMAT, FreePlan};
-use super::protections::{Protections, matches_any};
+use super::protections::Protections;
 use super::{check_state_volume, open_broker, text, usage_unless_busy};
 use crate::api::plan::write_file;
 use crate::cli::args::{FreeArgs, TopicLimit};
@@ -37,11 +37,14 @@ pub(crate) async fn free(context: &Context, args: FreeArgs) -> anyhow::Result<Ex
         check_files(&properties, out, broker.log_dir_on_volume_of(out))?;
     }
     let protections = Protections::open(context, config.clone(), StoreAccess::ReadOnly, &args.exclude).await?;
-    let (guard, protected) = (protections.read().await, protections.stored_names().await);
+    let holds = protections.read().await;
     protections.process.shut_down().await;
+    let holds = holds?;
+    let matches = holds.match_partitions(&broker.partitions())?;
+    let guard = |topic: &str, partition| holds.look_up(topic, partition);
     let (now_ms, overrides) = (Clock::system().now_ms(), collect_overrides(&args.topic));
     let selection =
-        broker.select(Request { now_ms, overrides: &overrides, guard: &guard? }).map_err(usage_unless_busy)?;
+        broker.select(Request { now_ms, overrides: &overrides, guard: &guard }).map_err(usage_unless_busy)?;
     let valid_ms = config
         .decision_valid
         .map_or(PolicyConfig::default().valid_s * 1000, |valid| valid.as_millis().try_into().unwrap_or(i64::MAX));
@@ -68,18 +71,17 @@ pub(crate) async fn free(context: &Context, args: FreeArgs) -> anyhow::Result<Ex
     if let Some(out) = &args.out {
         write_file(out, &mut |file| Ok(serde_json::to_writer_pretty(file, &plan)?))?;
     }
-    let (protected, limit_flags) = (protected?, plan.limit_flags(&configured_caps));
     if context.json() {
         println!("{}", serde_json::to_string(&plan)?);
     } else {
-        print_plan(&plan, &describe_protections(&config, protected.len()));
-        print_next_step(context, &args, &plan, &limit_flags);
+        print_plan(&plan, &describe_protections(&config, matches.stored));
+        print_next_step(context, &args, &plan, &plan.limit_flags(&configured_caps));
     }
     let exceeded =
         plan.exceeded_limit(&config.caps, now_ms).map(|why| format!("the plan exceeds a safety limit: {why}"));
-    let exposed = text::exposure(&plan.exposed_paths());
-    let warnings = broker.warnings().iter().cloned().chain(unmatched_names(&broker, &plan.exclude, &protected));
-    warnings.chain(exposed).chain(exceeded).for_each(|warning| eprintln!("warning: {}", printable(&warning)));
+    let warnings = broker.warnings().iter().chain(&matches.warnings).chain(&exceeded);
+    warnings.for_each(|warning| eprintln!("warning: {}", printable(warning)));
+    text::warn_of_exposure(&plan.selection.exposed);
     Ok(if plan.selection.complete { Exit::Done } else { Exit::Partial })
 }
 
@@ -104,23 +106,13 @@ fn collect_overrides(flags: &[(String, TopicLimit)]) -> BTreeMap<String, Overrid
     overrides
 }
 
-/// A misspelled name would otherwise go unnoticed. One without a scheme may be meant for another system.
-fn unmatched_names(broker: &Broker, exclusions: &[String], protected: &[String]) -> Vec<String> {
-    let partitions = broker.partitions();
-    let protected = protected.iter().filter(|name| name.contains("://")).map(|name| ("the protection of", name));
-    let names = exclusions.iter().map(|name| ("--exclude", name)).chain(protected);
-    let unmatched = names.filter(|(_, name)| !matches_any(name, &partitions));
-    unmatched
-        .map(|(source, name)| format!("{source} {name:?} matches no partition of this broker; check the name"))
-        .collect()
-}
-
 /// A forgotten `--state-dir` selects another store, which nothing else would show.
 fn describe_protections(config: &ProcessConfig, stored: usize) -> String {
     let store = printable(&describe_store(config).unwrap_or_else(|_| "any state directory".to_owned()));
     match stored {
         0 => format!(
-            "No protection is stored in {store}. If you stored one elsewhere, give its --state-dir, --config or --nats."
+            "No protection is stored in {store} for these partitions. If you stored one elsewhere, give its \
+             --state-dir, --config or --nats."
         ),
         _ => format!("The plan honours {} ({store}).", count(stored, "stored protection")),
     }

@@ -66,11 +66,6 @@ impl FreePlan {
         self.selection.removals.iter().map(Removal::bytes).fold(0, u64::saturating_add)
     }
 
-    /// The protected partitions that the broker itself would shorten.
-    pub(super) fn exposed_paths(&self) -> Vec<PathBuf> {
-        self.selection.exposed.iter().map(|partition| partition.path.clone()).collect()
-    }
-
     /// Where the segments go, if they are moved.
     pub(super) fn archive(&self) -> Option<PathBuf> {
         self.move_to.as_ref().map(|directory| directory.join(self.id.to_string()))

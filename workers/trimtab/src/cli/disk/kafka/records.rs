@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing::Span;
+use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
-use trimtab_recovery::internal::{Broker, Kept, Removal};
+use trimtab_recovery::internal::{Broker, ExpiredSegment, Kept, Removal};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::internal::systems::KAFKA;
-use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::journal::{Entry, Journal, JournalError, Record, RecordKind};
 use trimtab_runtime::telemetry;
 use uuid::Uuid;
 
@@ -19,6 +20,9 @@ use crate::wiring;
 
 /// The name of the audit log.
 pub(super) const LOG: &str = "kafka";
+/// The verdict of `disk restore`.
+pub(super) const RESTORE: &str = "restore-segments";
+const INTERRUPTED: &str = "interrupted";
 
 /// The records of one run on one broker.
 pub(super) struct Records<'a> {
@@ -26,7 +30,7 @@ pub(super) struct Records<'a> {
     pub(super) broker: &'a Broker,
     /// The id of the plan or of the restore.
     pub(super) run: Uuid,
-    pub(super) verdict: &'static str,
+    pub(super) verdict: &'a str,
 }
 
 /// The change to one partition. With `--output json`, its result is one line.
@@ -38,7 +42,7 @@ pub(super) struct Change {
     started_ms: i64,
     pub(super) status: Status,
     /// The base offsets of the segments that were removed or restored.
-    pub(super) segments: Vec<i64>,
+    segments: Vec<i64>,
     pub(super) bytes: u64,
     pub(super) reason: Option<Kept>,
 }
@@ -56,6 +60,12 @@ impl Change {
             bytes: 0,
             reason: None,
         }
+    }
+
+    /// Sets the segments that were removed or restored.
+    pub(super) fn count(&mut self, segments: &[ExpiredSegment]) {
+        self.segments = segments.iter().map(|segment| segment.base).collect();
+        self.bytes = segments.iter().map(|segment| segment.bytes).sum();
     }
 
     pub(super) fn end_with(&mut self, status: Status, reason: Kept) {
@@ -100,7 +110,7 @@ impl Records<'_> {
         self.write(RecordKind::Intent, change.id, &change.subject, body).await
     }
 
-    pub(super) async fn conclude(&self, change: &Change, freed_bytes: u64) -> Result<u64, JournalError> {
+    pub(super) async fn conclude(&self, change: &Change, freed_bytes: Option<u64>) -> Result<u64, JournalError> {
         let reasons = change.reason.iter().map(|why| json!({ "rule": why.reason, "says": why.message }));
         let body = json!({
             "decision": change.id, "scan": { "id": self.run }, "target": KAFKA.name, "subject": change.subject,
@@ -109,6 +119,43 @@ impl Records<'_> {
             "freed_bytes": freed_bytes, "segments": change.segments,
         });
         self.write(RecordKind::Outcome, change.id, &change.subject, body).await
+    }
+
+    /// Records what earlier runs on this broker had done when they were killed. The broker must be locked.
+    pub(super) async fn conclude_interrupted(&self) -> Result<(), JournalError> {
+        for open in self.journal.open_intents()? {
+            let Some(intent) = self.journal.read_open_intent(&open.key).await? else { continue };
+            if let Some((earlier, change, freed_bytes)) = self.examine(&intent) {
+                earlier.conclude(&change, freed_bytes).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The run, the result and the freed bytes of an intent. `None` if it is for other log dirs.
+    fn examine<'a>(&'a self, intent: &'a Record) -> Option<(Records<'a>, Change, Option<u64>)> {
+        let (body, broker, decision) = (&intent.body, self.broker, &intent.body["decision"]);
+        let removal = Removal::deserialize(&body["evidence"]["removal"]).ok()?;
+        let is_same_broker = body["cluster"] == broker.cluster_id() && body["broker"]["id"] == broker.node_id();
+        if !is_same_broker || !broker.paths().contains(&removal.log_dir) {
+            return None;
+        }
+        let (run, verdict) = (Uuid::deserialize(&decision["scan"]["id"]).ok()?, decision["verdict"].as_str()?);
+        let earlier = Records { journal: self.journal.clone(), broker, run, verdict };
+        let mut change = Change { id: intent.id.parse().ok()?, started_ms: intent.at_ms, ..Change::of(&removal) };
+        let Some(absent) = removal.count_absent(intent.at_ms) else {
+            let why = "the command was interrupted, and the partition no longer shows how far it got";
+            change.end_with(Status::Failed, Kept::new(INTERRUPTED, why));
+            return Some((earlier, change, None));
+        };
+        let (removed, present) = removal.segments.split_at(absent);
+        let (changed, planned) = (if verdict == RESTORE { present } else { removed }, removal.segments.len());
+        change.count(changed);
+        let status = if changed.len() == planned { Status::Done } else { Status::Failed };
+        let why = format!("the command was interrupted after {} of {}", changed.len(), count(planned, "segment"));
+        change.end_with(status, Kept::new(INTERRUPTED, why));
+        let freed_bytes = if verdict == RESTORE { 0 } else { change.bytes };
+        Some((earlier, change, Some(freed_bytes)))
     }
 
     async fn write(&self, kind: RecordKind, id: Uuid, subject: &str, body: Value) -> Result<u64, JournalError> {

@@ -6,7 +6,7 @@ use trimtab_events::{Reason, Status};
 use trimtab_recovery::internal::{Access, Kept, Missing, Removal, Restore};
 use trimtab_runtime::clock::Clock;
 
-use super::records::{Change, LOG, Records};
+use super::records::{Change, LOG, RESTORE, Records};
 use super::{check_state_volume, text, usage_unless_busy};
 use crate::cli::args::RestoreArgs;
 use crate::cli::table::size;
@@ -18,15 +18,16 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
     let restore = Restore::open(&args.directory, access).map_err(usage_unless_busy)?;
     let partitions = restore.find_missing()?;
     let mut records = None;
-    if args.apply && !partitions.is_empty() {
+    if args.apply {
         let config = context.global.kafka_config()?;
         check_state_volume(&config, restore.broker())?;
         let journal = wiring::open_audit_log(&config, LOG, Clock::system())?;
-        let opened =
-            Records { journal, broker: restore.broker(), run: uuid::Uuid::now_v7(), verdict: "restore-segments" };
-        opened
-            .approve(partitions.len(), partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum())
-            .await?;
+        let opened = Records { journal, broker: restore.broker(), run: uuid::Uuid::now_v7(), verdict: RESTORE };
+        opened.conclude_interrupted().await?;
+        if !partitions.is_empty() {
+            let bytes = partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum();
+            opened.approve(partitions.len(), bytes).await?;
+        }
         records = Some(opened);
     }
     let (mut bytes, mut exit) = (0, Exit::Done);
@@ -42,6 +43,7 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
         let directory = text::quoted(&args.directory);
         match (bytes, args.apply) {
             (0, _) if exit == Exit::Done => println!("The broker has all the segments in {directory}."),
+            (0, _) => println!("\nNothing was restored."),
             (_, false) => println!("\nNothing was changed. Add --apply to restore {}.", size(bytes)),
             (_, true) => println!(
                 "\nRestored {}. The broker deletes expired segments soon after it starts, unless their retention is \
@@ -68,20 +70,24 @@ async fn restore_partition(
     match (missing, records) {
         (Err(kept), _) => change.end_with(Status::Skipped, kept),
         (Ok(missing), None) => {
-            (change.status, change.segments, change.bytes) = (Status::Pending, missing.bases(), missing.bytes())
+            (change.status, change.reason) = (Status::Pending, missing.blocked().cloned());
+            change.count(&missing.segments());
         }
         (Ok(missing), Some(records)) => {
-            let says = format!("{} from {}", count(missing.bases().len(), "segment"), args.directory.display());
+            let undone = Removal { segments: missing.segments(), ..removal.clone() };
+            let says = format!("{} from {}", count(undone.segments.len(), "segment"), args.directory.display());
             let why = Reason { rule: "restore".into(), says, inputs: Default::default() };
-            records.intend(&change, missing.bytes(), why, json!({ "segments": missing.bases() })).await?;
-            match missing.execute() {
-                Ok(()) => (change.segments, change.bytes) = (missing.bases(), missing.bytes()),
-                Err(error) => change.end_with(Status::Failed, Kept::new("error", error.to_string())),
+            records.intend(&change, missing.bytes(), why, json!({ "removal": undone })).await?;
+            let mut restored = 0;
+            let error = missing.execute(&mut restored).err().map(|error| Kept::new("error", error.to_string()));
+            if let Some(reason) = error.or_else(|| missing.blocked().cloned()) {
+                change.end_with(Status::Failed, reason);
             }
+            change.count(&undone.segments[undone.segments.len() - restored..]);
         }
     }
     if let Some(records) = records {
-        records.conclude(&change, 0).await?;
+        records.conclude(&change, Some(0)).await?;
     }
     Ok(change)
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use trimtab_recovery::internal::Broker;
+use trimtab_recovery::internal::{Broker, Exposure, Risk};
 use trimtab_runtime::clock::{ago, timestamp};
 
 use crate::cli::Context;
@@ -55,15 +55,24 @@ pub(super) fn free_space(broker: &Broker) -> String {
     format!("Free space now: {}.", Vec::from_iter(broker.free_bytes().into_iter().map(describe)).join(", "))
 }
 
-/// The warning about protected partitions that the broker itself would shorten.
-pub(super) fn exposure(paths: &[impl AsRef<Path>]) -> Option<String> {
-    (!paths.is_empty()).then(|| {
-        format!(
-            "trimtab keeps {}, but the broker deletes their expired segments about 30 s after it starts. To keep that \
-             data, first copy those directories to another volume, or raise the topics' retention through another broker",
-            names(paths)
-        )
-    })
+/// Warns about kept data that the broker itself can delete. Names every directory, because each must be copied.
+pub(super) fn warn_of_exposure(exposed: &[Exposure]) {
+    const RAISE: &str = ", or check through another broker that the topics' retention keeps that data";
+    for (risk, effect, alternative) in [
+        (Risk::Expired, "the broker deletes their expired segments about 30 s after it starts", RAISE),
+        (Risk::Deleted, "the broker deletes them soon after it starts, whatever their retention", ""),
+        (Risk::Unknown, "cannot tell what the broker deletes from them after it starts", RAISE),
+    ] {
+        let line =
+            |found: &Exposure| format!("\n  {} (at risk: {})", quoted(&found.path), size_or_unknown(found.bytes));
+        let lines: String = exposed.iter().filter(|found| found.risk == risk).map(line).collect();
+        if !lines.is_empty() {
+            eprintln!(
+                "warning: trimtab keeps data in these directories, but {effect}. Before the start, copy them to \
+                 another volume{alternative}:{lines}"
+            );
+        }
+    }
 }
 
 /// A path as a word of a shell command.
