@@ -215,8 +215,17 @@ pub(crate) fn wait_until_frozen(child: &Child) -> Result<()> {
     Ok(())
 }
 
+/// Lets the kernel delay a JVM's timers by this many nanoseconds, and so merge them. Every Pulsar client has one that
+/// fires each millisecond. `tests/run` sets it, except where it would distort measurements.
+const TIMER_SLACK: &str = "TRIMTAB_TEST_JVM_TIMER_SLACK_NS";
+
 fn command(spec: &Spec) -> Command {
     let mut command = Command::new(&spec.program);
+    if spec.program.ends_with("java") && std::env::var_os(TIMER_SLACK).is_some() {
+        command = Command::new("sh");
+        command.arg("-c").arg(format!(r#"echo "${TIMER_SLACK}" >/proc/self/timerslack_ns; exec "$0" "$@""#));
+        command.arg(&spec.program);
+    }
     command.args(&spec.args).envs(spec.env.iter().map(|(k, v)| (k, v))).current_dir(&spec.folder);
     command
 }

@@ -164,6 +164,8 @@ impl Builder {
     /// Starts from an archive written by [`PulsarRig::save`].
     pub fn restore(mut self, archive: &Path) -> Self {
         self.state = Some(archive.into());
+        // Pulsar's stock value. Each collection reads the metadata of every seeded ledger.
+        self.bookie_settings.entry("gcWaitTime".into()).or_insert_with(|| "900000".into());
         self
     }
 

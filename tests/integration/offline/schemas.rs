@@ -1,6 +1,8 @@
 //! The documents in `schemas/` match the Rust types, and every released example still conforms to them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use trimtab_events::{Body, Event, PlanDocument, schema};
@@ -43,8 +45,12 @@ fn schema_files_match_the_types() {
     assert_eq!(stored, expected, "schemas/ contains a document that is not generated");
 }
 
-fn validator(name: &str) -> jsonschema::Validator {
-    jsonschema::draft202012::new(&json(&schemas().join(name))).unwrap_or_else(|e| panic!("{name}: {e}"))
+/// Compiles each schema once.
+fn validator(name: &str) -> Arc<jsonschema::Validator> {
+    static COMPILED: Mutex<BTreeMap<String, Arc<jsonschema::Validator>>> = Mutex::new(BTreeMap::new());
+    let compile =
+        || jsonschema::draft202012::new(&json(&schemas().join(name))).unwrap_or_else(|e| panic!("{name}: {e}"));
+    COMPILED.lock().unwrap().entry(name.to_owned()).or_insert_with(|| compile().into()).clone()
 }
 
 fn errors(validator: &jsonschema::Validator, value: &Value) -> Vec<String> {

@@ -190,7 +190,15 @@ mod tests {
     #[test]
     fn invariants_hold() {
         assert_holds("trim", model(CallGuard::Broker, Guards::PRODUCT), &[]);
-        assert_holds("trim, two decisions", two_decisions(CallGuard::Broker, Guards::PRODUCT), &[]);
+    }
+
+    mod soak {
+        use super::*;
+
+        #[test]
+        fn invariants_hold_with_two_decisions() {
+            assert_holds("trim, two decisions", two_decisions(CallGuard::Broker, Guards::PRODUCT), &[]);
+        }
     }
 
     #[test]

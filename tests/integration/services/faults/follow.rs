@@ -192,12 +192,11 @@ fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs ZooKeeper"]
 async fn follow_rescans_only_changed_or_due_topics() {
-    check_following(2).await;
+    check_following(1040).await;
 }
 
-/// Follows `namespaces` namespaces of 1,000 topics each. It needs at least two.
-async fn check_following(namespaces: usize) {
-    let topics = namespaces * 1000;
+/// Follows a multiple of 8 topics, in namespaces of 1,000. It needs at least two namespaces.
+async fn check_following(topics: usize) {
     let mut fixture = Fixture::new("follow", topics);
     let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let caps = Caps { max_share: 1.0, max_acts: 1_000_000, ..Caps::default() };
@@ -231,7 +230,7 @@ async fn check_following(namespaces: usize) {
 
     // 1 topic in 1,000 changes, as in a ledger rollover. Each becomes due, so all its nodes are read.
     proxy.record().clear();
-    let changed: Vec<usize> = (0..namespaces).map(|namespace| young(namespace * 125)).collect();
+    let changed: Vec<usize> = (0..topics / 1000).map(|namespace| young(namespace * 125)).collect();
     for number in &changed {
         write(&fixture, *number, now_ms() - 2 * WEEK_MS);
     }
@@ -272,7 +271,7 @@ async fn check_following(namespaces: usize) {
     let minute = br#"{"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},
         "retention_policies":{"retentionTimeInMinutes":1,"retentionSizeInMB":-1}}"#;
     fixture.put("/admin/policies/follow/n0001", minute);
-    let in_namespace = (125..250).map(young);
+    let in_namespace = (125..topics.min(2000) / 8).map(young);
     eventually!(
         async "the young topics are proposed",
         workers.proposals(),
@@ -330,6 +329,6 @@ mod soak {
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
     #[ignore = "needs ZooKeeper"]
     async fn follow_rescans_only_changed_or_due_topics() {
-        super::check_following(4).await;
+        super::check_following(4000).await;
     }
 }

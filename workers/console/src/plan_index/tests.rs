@@ -172,17 +172,6 @@ fn page_cost_is_independent_of_position_and_plan_size() {
 }
 
 #[test]
-fn text_search_is_bounded_and_returns_a_cursor() {
-    let directory = tempfile::tempdir().unwrap();
-    let index = plan(directory.path(), MAX_SEARCHED as u64 + 10_000);
-    let filter = Filter { text: Some("no such topic".to_owned()), ..Filter::default() };
-    let page = index.page(&filter, PagePosition::First, 20).unwrap();
-    assert_eq!(page.items, []);
-    let page = index.page(&filter, PagePosition::After(page.after.expect("there is more")), 20).unwrap();
-    assert_eq!((page.items.len(), page.after), (0, None));
-}
-
-#[test]
 fn move_frees_the_ledgers_of_an_excluded_trim() {
     let logical = |bytes: u64, code| {
         let mut totals = StorageTotals::default();
@@ -256,5 +245,20 @@ fn action_that_would_affect_an_excluded_resource_is_left_out() {
             Vec::from_iter((1..=9).filter(|id| !left_out.contains(id))),
             "{excluded}"
         );
+    }
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn text_search_is_bounded_and_returns_a_cursor() {
+        let directory = tempfile::tempdir().unwrap();
+        let index = plan(directory.path(), MAX_SEARCHED as u64 + 10_000);
+        let filter = Filter { text: Some("no such topic".to_owned()), ..Filter::default() };
+        let page = index.page(&filter, PagePosition::First, 20).unwrap();
+        assert_eq!(page.items, []);
+        let page = index.page(&filter, PagePosition::After(page.after.expect("there is more")), 20).unwrap();
+        assert_eq!((page.items.len(), page.after), (0, None));
     }
 }
