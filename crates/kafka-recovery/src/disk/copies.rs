@@ -61,7 +61,9 @@ impl SavedSegment {
 
     /// Reads every file of the segment. Leaves out both indexes if one is damaged, so that the broker rebuilds them.
     pub(super) fn verify(directory: &Path, base: i64) -> std::result::Result<Self, Damage> {
-        let path = directory.join(segment_file(base, CHECKSUMS));
+        let [log, path] = ["log", CHECKSUMS].map(|suffix| directory.join(segment_file(base, suffix)));
+        // If the whole segment is gone, the operator must look for the log and not for its checksums.
+        log.metadata().map_err(|error| Damage::of_read(&log, error))?;
         let parsed = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?));
         let mut saved = parsed.map_err(|error| Damage::of_read(&path, error))?;
         // The names become paths in the partition.

@@ -103,7 +103,7 @@ impl Restore {
                 Err(damage) => {
                     let why = format!(
                         "{damage}, so segment {} and older ones are not restored; put the original file back and run \
-                         again, or read those segments with kafka-dump-log",
+                         again, or read the remaining copies with kafka-dump-log",
                         planned.base
                     );
                     missing.blocked = Some(Kept::new("damaged", why));

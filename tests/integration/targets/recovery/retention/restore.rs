@@ -34,7 +34,9 @@ fn moved_segments_return_unchanged_and_deleted_records_do_not() {
     let modified =
         |dir: &Path| dir.join(PLAIN).join("00000000000000000000.log").metadata().unwrap().modified().unwrap();
     assert_eq!(modified(&untouched), modified(&broker.dir));
-    assert!(broker.run(&restore).exits(0).out.contains("has all the segments"));
+    let repeated = broker.run(&restore).exits(0).out;
+    assert!(repeated.contains("has all the segments"));
+    let _ = broker.run(repeated.split('`').nth(1).unwrap().trim_start_matches("trimtab ")).exits(0);
     assert!(broker.run("audit list").exits(0).out.contains("restore-segments"));
 }
 
@@ -86,6 +88,7 @@ pub(in crate::recovery) fn damaged_copy_never_reaches_the_broker(loader: &Loader
             damage(&file);
             let ended = broker.run(&restore).exits(4);
             assert!(ended.out.contains(file.file_name().unwrap().to_str().unwrap()), "{ended:?}");
+            assert!(ended.err.contains(&format!("incomplete for {TXN}")), "{ended:?}");
             assert_eq!(broker.bases(TXN)[0], bases[at + 1], "{ended:?}");
             fs::write(&file, &intact).unwrap();
         }

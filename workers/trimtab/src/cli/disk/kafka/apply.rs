@@ -117,7 +117,7 @@ fn print_next_steps(context: &Context, plan: &FreePlan, has_freed: bool, is_expo
         );
     }
     if has_freed {
-        let lead = if is_exposed { "First save the kept data that the warning names. Then" } else { "Next," };
+        let lead = if is_exposed { "First save the protected data that the warning names. Then" } else { "Next," };
         println!(
             "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all that \
              it has missed, so compare its size with the leader's first.",

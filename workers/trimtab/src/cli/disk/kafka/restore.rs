@@ -30,19 +30,19 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
         }
         records = Some(opened);
     }
-    let (mut bytes, mut exit) = (0, Exit::Done);
+    let (mut bytes, mut incomplete) = (0, Vec::new());
     for (removal, missing) in partitions {
         let change = restore_partition(&args, records.as_ref(), removal, missing).await?;
         change.print(context.json(), if args.apply { "restored" } else { "would get back" })?;
         bytes += change.bytes;
         if change.reason.is_some() {
-            exit = Exit::Partial;
+            incomplete.push(&removal.directory);
         }
     }
     if !context.json() {
         let directory = text::quoted(&args.directory);
         match (bytes, args.apply) {
-            (0, _) if exit == Exit::Done => println!("The broker has all the segments in {directory}."),
+            (0, _) if incomplete.is_empty() => println!("The broker has all the segments in {directory}."),
             (0, _) => println!("\nNothing was restored."),
             (_, false) => println!("\nNothing was changed. Add --apply to restore {}.", size(bytes)),
             (_, true) => println!(
@@ -51,12 +51,21 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
                 size(bytes)
             ),
         }
+        let log_dirs = Vec::from_iter(restore.broker().paths().iter().map(|dir| text::quoted(dir))).join(" ");
         println!(
-            "{} The broker needs some to start; `trimtab recover --check` tells whether it is enough.",
+            "{} The broker needs some to start; `trimtab recover --check {log_dirs}` warns if it is too little.",
             text::free_space(restore.broker())
         );
     }
-    Ok(exit)
+    if incomplete.is_empty() {
+        return Ok(Exit::Done);
+    }
+    eprintln!(
+        "warning: the restore is incomplete for {}. Correct the causes and run it again before the broker starts, \
+         because no restore is possible afterwards",
+        text::names(&incomplete)
+    );
+    Ok(Exit::Partial)
 }
 
 /// A dry run has no `records`.

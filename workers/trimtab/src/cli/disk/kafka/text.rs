@@ -68,8 +68,8 @@ pub(super) fn warn_of_exposure(exposed: &[Exposure]) {
         let lines: String = exposed.iter().filter(|found| found.risk == risk).map(line).collect();
         if !lines.is_empty() {
             eprintln!(
-                "warning: trimtab keeps data in these directories, but {effect}. Before the start, copy them to \
-                 another volume{alternative}:{lines}"
+                "warning: protected data can be lost: trimtab keeps data in these directories, but {effect}. Before the \
+                 start, copy them to another volume with `cp -a`{alternative}:{lines}"
             );
         }
     }
