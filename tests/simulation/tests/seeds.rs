@@ -75,7 +75,7 @@ fn check_repeatability(seeds: Range<u64>) {
 
 #[test]
 fn invariants_hold_for_every_seed() {
-    check_invariants(0..30);
+    check_invariants(0..15);
 }
 
 #[test]

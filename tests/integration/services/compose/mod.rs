@@ -91,35 +91,6 @@ fn services_are_pinned_health_checked_and_bound_to_loopback() {
     }
 }
 
-/// Kills a real broker that has the Compose settings, recovers its log directory and restarts it.
-#[test]
-#[ignore = "needs Kafka, python3 with pip"]
-fn a_broker_with_compose_settings_is_recovered_before_it_starts() {
-    use trimtab_tests::kafka::KafkaRig;
-    let properties = kafka::recipe("server.properties");
-    let mut builder = KafkaRig::builder();
-    // The rig supplies its own addresses and directories.
-    let own = ["listener", "advertised", "controller.", "inter.broker", "log.dirs", "#"];
-    for line in properties.lines().filter(|line| !own.iter().any(|prefix| line.starts_with(prefix))) {
-        builder = builder.setting(line);
-    }
-    let mut rig = builder.start().unwrap();
-    let mut client = rig.client().unwrap();
-    client.run("create t 2").unwrap();
-    client.run("fill t 2 none 1000000 500 8192 1").unwrap();
-    rig.kill9().unwrap();
-    let directory = tempfile::tempdir().unwrap();
-    let own = directory.path().join("server.properties");
-    let dir = rig.log_dir().display().to_string();
-    std::fs::write(&own, properties.replace("/var/lib/kafka/data/logs", &dir)).unwrap();
-    let own = own.display().to_string();
-    let ended = trimtab_tests::trimtab::run(directory.path(), &["recover", "--properties", &own]).exits(0);
-    assert!(ended.out.contains(&format!("{dir}: recovered")), "{ended:?}");
-    rig.start().unwrap();
-    let log = std::fs::read_to_string(rig.log()).unwrap();
-    assert!(log.contains("Skipping recovery of "), "{log}");
-}
-
 /// The hubs run the tested Hedwig version, each service waits for its dependencies, and trimtab scans the hubs' region.
 #[test]
 #[ignore = "needs python3 with pip"]
@@ -170,4 +141,37 @@ fn compose_configuration_file_is_valid() {
     let config = trimtab::config::Config::load(Some(&file)).unwrap();
     assert_eq!(config.mode, trimtab::config::RunMode::DryRun);
     assert!(config.nats.url.is_some() && config.pulsar.metadata.is_some());
+}
+
+mod soak {
+    use super::*;
+
+    /// Kills a real broker that has the Compose settings, recovers its log directory and restarts it.
+    #[test]
+    #[ignore = "needs Kafka, python3 with pip"]
+    fn a_broker_with_compose_settings_is_recovered_before_it_starts() {
+        use trimtab_tests::kafka::KafkaRig;
+        let properties = kafka::recipe("server.properties");
+        let mut builder = KafkaRig::builder();
+        // The rig supplies its own addresses and directories.
+        let own = ["listener", "advertised", "controller.", "inter.broker", "log.dirs", "#"];
+        for line in properties.lines().filter(|line| !own.iter().any(|prefix| line.starts_with(prefix))) {
+            builder = builder.setting(line);
+        }
+        let mut rig = builder.start().unwrap();
+        let mut client = rig.client().unwrap();
+        client.run("create t 2").unwrap();
+        client.run("fill t 2 none 1000000 500 8192 1").unwrap();
+        rig.kill9().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let own = directory.path().join("server.properties");
+        let dir = rig.log_dir().display().to_string();
+        std::fs::write(&own, properties.replace("/var/lib/kafka/data/logs", &dir)).unwrap();
+        let own = own.display().to_string();
+        let ended = trimtab_tests::trimtab::run(directory.path(), &["recover", "--properties", &own]).exits(0);
+        assert!(ended.out.contains(&format!("{dir}: recovered")), "{ended:?}");
+        rig.start().unwrap();
+        let log = std::fs::read_to_string(rig.log()).unwrap();
+        assert!(log.contains("Skipping recovery of "), "{log}");
+    }
 }

@@ -103,21 +103,14 @@ const VIEWS: [(&str, &str, &str); 11] = [
     ("recovery", "/recovery", "383 of 1537"),
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Chromium"]
-async fn every_view_is_accessible() {
-    // An audit is expensive, so each view gets one, in one of the three looks.
-    check_views(|view, look| view % 3 == look).await;
-}
-
-/// Loads every view in every look, and runs axe-core where `is_audited` accepts their indexes.
-async fn check_views(is_audited: fn(usize, usize) -> bool) {
+/// Loads every view in every look, and runs axe-core on it.
+async fn check_views() {
     let (fixture, driver, axe) = (seeded_console().await, Driver::start().await.unwrap(), axe().unwrap());
     let mut violations = Vec::new();
     let looks = [("light", DESKTOP), ("dark", SessionOptions { dark: true, ..DESKTOP }), ("phone", PHONE)];
-    for (look_index, (name, look)) in looks.into_iter().enumerate() {
+    for (name, look) in looks {
         let session = driver.open(look).await.unwrap();
-        for (view_index, (view, path, expected)) in VIEWS.into_iter().enumerate() {
+        for (view, path, expected) in VIEWS {
             session.navigate(&format!("{}{path}", fixture.base)).await.unwrap();
             session.wait_for_text(expected).await.unwrap();
             let wide = session
@@ -125,10 +118,8 @@ async fn check_views(is_audited: fn(usize, usize) -> bool) {
                 .await
                 .unwrap();
             assert_eq!(wide, 0, "{view} is wider than its window ({name})");
-            if is_audited(view_index, look_index) {
-                let found = session.axe(&axe).await.unwrap();
-                violations.extend(found.into_iter().map(|why| format!("{view}, {name}: {why}")));
-            }
+            let found = session.axe(&axe).await.unwrap();
+            violations.extend(found.into_iter().map(|why| format!("{view}, {name}: {why}")));
             picture(&session, &format!("{view}-{name}")).await;
         }
         let dark = session.run("return matchMedia('(prefers-color-scheme: dark)').matches").await.unwrap();
@@ -279,6 +270,6 @@ mod soak {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs Chromium"]
     async fn every_view_is_accessible() {
-        super::check_views(|_, _| true).await;
+        super::check_views().await;
     }
 }

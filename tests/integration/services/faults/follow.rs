@@ -189,12 +189,6 @@ fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
     all.0
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[ignore = "needs ZooKeeper"]
-async fn follow_rescans_only_changed_or_due_topics() {
-    check_following(1040).await;
-}
-
 /// Follows a multiple of 8 topics, in namespaces of 1,000. It needs at least two namespaces.
 async fn check_following(topics: usize) {
     let mut fixture = Fixture::new("follow", topics);

@@ -21,36 +21,6 @@ use super::fixture::{At, Fixture, Hook, cluster, connect_actions, expect_done, e
 use crate::pipeline::tokens::{self, BinaryTls};
 use crate::rig_smoke;
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper and openssl"]
-fn actions_reach_the_owner_with_tokens_and_tls() {
-    let tls_ports = [Port::take().unwrap(), Port::take().unwrap()];
-    let files = Certificates::create();
-    let builder = files.configure(PulsarRig::builder().tokens().tls());
-    let mut rig = cluster(builder.setting("brokerServicePortTls", &tls_ports[0].number().to_string()));
-    run_in_order(subtests![actions_work_over_tls(&rig, &tls_ports[0], &files)]);
-
-    let servers = Arc::get_mut(&mut rig).unwrap();
-    servers.set("brokerServicePortTls", &tls_ports[1].number().to_string());
-    // The test kills this broker and waits for its session to expire.
-    servers.set("metadataStoreSessionTimeoutMillis", "15000");
-    servers.start(Part::Broker2).unwrap();
-    let second = servers.process(Part::Broker2).unwrap().pid();
-    let second = Pid::from_raw(i32::try_from(second).unwrap()).unwrap();
-    let mut client = servers.client().unwrap();
-    run_in_order(subtests![rig_smoke::two_brokers_require_tokens_and_serve_tls(servers, &mut client)]);
-
-    // Lookups start at the first broker, whichever broker owns the topic.
-    let first = BinaryOptions { urls: vec![rig.service()], ..BinaryOptions::default() };
-    let fixture = Fixture::with_options(&rig, "n", Some(SUPERUSER), first);
-    run_concurrently(subtests![
-        lookups_follow_redirects_to_known_brokers(&fixture),
-        tokens::redirects_to_the_owner_work_with_tokens_and_tls(&rig, &mut client, BinaryTls::Enabled),
-    ]);
-    drop(client);
-    run_in_order(subtests![broker_crash_loses_nothing(&fixture, second)]);
-}
-
 fn lookups_follow_redirects_to_known_brokers(fixture: &Fixture) {
     let topics: Vec<String> = (0..12).map(|i| format!("acme/n/t{i}")).collect();
     give_each_broker_a_bundle(fixture, &topics);
@@ -214,4 +184,38 @@ fn actions_work_over_tls(rig: &Arc<PulsarRig>, port: &Port, files: &Certificates
 
     credentials::client_certificate_moves_a_subscription(&fixture, files);
     credentials::oauth2_tokens_are_renewed(&fixture, files, &url);
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs Pulsar, BookKeeper, ZooKeeper and openssl"]
+    fn actions_reach_the_owner_with_tokens_and_tls() {
+        let tls_ports = [Port::take().unwrap(), Port::take().unwrap()];
+        let files = Certificates::create();
+        let builder = files.configure(PulsarRig::builder().tokens().tls());
+        let mut rig = cluster(builder.setting("brokerServicePortTls", &tls_ports[0].number().to_string()));
+        run_in_order(subtests![actions_work_over_tls(&rig, &tls_ports[0], &files)]);
+
+        let servers = Arc::get_mut(&mut rig).unwrap();
+        servers.set("brokerServicePortTls", &tls_ports[1].number().to_string());
+        // The test kills this broker and waits for its session to expire.
+        servers.set("metadataStoreSessionTimeoutMillis", "15000");
+        servers.start(Part::Broker2).unwrap();
+        let second = servers.process(Part::Broker2).unwrap().pid();
+        let second = Pid::from_raw(i32::try_from(second).unwrap()).unwrap();
+        let mut client = servers.client().unwrap();
+        run_in_order(subtests![rig_smoke::two_brokers_require_tokens_and_serve_tls(servers, &mut client)]);
+
+        // Lookups start at the first broker, whichever broker owns the topic.
+        let first = BinaryOptions { urls: vec![rig.service()], ..BinaryOptions::default() };
+        let fixture = Fixture::with_options(&rig, "n", Some(SUPERUSER), first);
+        run_concurrently(subtests![
+            lookups_follow_redirects_to_known_brokers(&fixture),
+            tokens::redirects_to_the_owner_work_with_tokens_and_tls(&rig, &mut client, BinaryTls::Enabled),
+        ]);
+        drop(client);
+        run_in_order(subtests![broker_crash_loses_nothing(&fixture, second)]);
+    }
 }

@@ -125,43 +125,6 @@ fn comparable_items(plan: &Value) -> BTreeMap<String, Value> {
     plan["items"].as_array().unwrap().iter().map(|i| (i["subject"].as_str().unwrap().to_owned(), of(i))).collect()
 }
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn snapshot_yields_the_same_plan_as_the_cluster() {
-    let cluster = SeededCluster::start_with(trimtab_tests::pulsar::PulsarRig::builder().only_zookeeper()).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let state = folder.path();
-    let from = format!("zk://{}", cluster.rig.zk());
-    let at = ["--now", "2030-01-01T00:00:00Z", "--explain", "--output", "json"];
-    let policies = state.join("policies.json").display().to_string();
-    std::fs::write(&policies, r#"{"persistent://attic/topical/short": {"retention": [60, -1]}}"#).unwrap();
-    for more in [&[][..], &["--topic-policies", &policies], &["--namespace", "attic/names"]] {
-        let live = run(state, &[&["plan", "--from", &from], &at[..], more].concat());
-        let live = (live.code, live.json());
-        for name in ["mess.jsonl", "mess.jsonl.gz", "mess.jsonl.zst"] {
-            let file = state.join(name).display().to_string();
-            if !std::path::Path::new(&file).exists() {
-                let _ = run(state, &["snapshot", "--from", &from, "-o", &file]).exits(0);
-            }
-            let planned = run(state, &[&["plan", "--snapshot", &file], &at[..], more].concat());
-            assert_eq!(planned.code, live.0, "{name}: {}", planned.err);
-            let planned = planned.json();
-            assert_eq!(planned["totals"], live.1["totals"], "{name} {more:?}");
-            let (actual, expected) = (comparable_items(&planned), comparable_items(&live.1));
-            for (subject, expected) in &expected {
-                assert_eq!(actual.get(subject), Some(expected), "{name} {more:?} {subject}");
-            }
-            assert_eq!(actual.len(), expected.len(), "{name}");
-        }
-    }
-    // The error for a truncated file names the line.
-    let text = std::fs::read_to_string(state.join("mess.jsonl")).unwrap();
-    let cut = state.join("cut.jsonl");
-    std::fs::write(&cut, &text[..text.len() / 2]).unwrap();
-    let ended = run(state, &["plan", "--snapshot", &cut.display().to_string()]).exits(1);
-    assert!(ended.err.contains("line"), "{ended:?}");
-}
-
 fn keep_all_but(topics: &str) -> String {
     format!("[[rules]]\nmatch = [{topics:?}]\n[[rules]]\nmatch = ['**']\naction = 'keep'\n")
 }
@@ -368,4 +331,45 @@ pub(super) fn follow_mode_trims_a_topic_when_due(fixture: &Fixture) {
     let all = scans().iter().filter(|report| report["scope"] == json!({})).count();
     assert_eq!(all, 1, "{:#?}", scans());
     assert!(process.stop().unwrap().success());
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
+    fn snapshot_yields_the_same_plan_as_the_cluster() {
+        let cluster = SeededCluster::start_with(trimtab_tests::pulsar::PulsarRig::builder().only_zookeeper()).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let state = folder.path();
+        let from = format!("zk://{}", cluster.rig.zk());
+        let at = ["--now", "2030-01-01T00:00:00Z", "--explain", "--output", "json"];
+        let policies = state.join("policies.json").display().to_string();
+        std::fs::write(&policies, r#"{"persistent://attic/topical/short": {"retention": [60, -1]}}"#).unwrap();
+        for more in [&[][..], &["--topic-policies", &policies], &["--namespace", "attic/names"]] {
+            let live = run(state, &[&["plan", "--from", &from], &at[..], more].concat());
+            let live = (live.code, live.json());
+            for name in ["mess.jsonl", "mess.jsonl.gz", "mess.jsonl.zst"] {
+                let file = state.join(name).display().to_string();
+                if !std::path::Path::new(&file).exists() {
+                    let _ = run(state, &["snapshot", "--from", &from, "-o", &file]).exits(0);
+                }
+                let planned = run(state, &[&["plan", "--snapshot", &file], &at[..], more].concat());
+                assert_eq!(planned.code, live.0, "{name}: {}", planned.err);
+                let planned = planned.json();
+                assert_eq!(planned["totals"], live.1["totals"], "{name} {more:?}");
+                let (actual, expected) = (comparable_items(&planned), comparable_items(&live.1));
+                for (subject, expected) in &expected {
+                    assert_eq!(actual.get(subject), Some(expected), "{name} {more:?} {subject}");
+                }
+                assert_eq!(actual.len(), expected.len(), "{name}");
+            }
+        }
+        // The error for a truncated file names the line.
+        let text = std::fs::read_to_string(state.join("mess.jsonl")).unwrap();
+        let cut = state.join("cut.jsonl");
+        std::fs::write(&cut, &text[..text.len() / 2]).unwrap();
+        let ended = run(state, &["plan", "--snapshot", &cut.display().to_string()]).exits(1);
+        assert!(ended.err.contains("line"), "{ended:?}");
+    }
 }
