@@ -60,7 +60,7 @@ impl SavedSegment {
     }
 
     /// Reads every file of the segment. Leaves out both indexes if one is damaged, so that the broker rebuilds them.
-    pub(super) fn verify(directory: &Path, base: i64) -> std::result::Result<Self, Damage> {
+    pub(super) fn verify(directory: &Path, base: i64, planned_bytes: u64) -> std::result::Result<Self, Damage> {
         let [log, path] = ["log", CHECKSUMS].map(|suffix| directory.join(segment_file(base, suffix)));
         // If the whole segment is gone, the operator must look for the log and not for its checksums.
         log.metadata().map_err(|error| Damage::of_read(&log, error))?;
@@ -69,6 +69,10 @@ impl SavedSegment {
         // The names become paths in the partition.
         if !saved.companions.keys().all(|name| companion_offset(name).is_some()) {
             return Err(Damage::Changed(path));
+        }
+        // Another partition's segment agrees with its own checksums.
+        if saved.log.bytes != planned_bytes {
+            return Err(Damage::Changed(log));
         }
         let mut has_indexes = true;
         for (name, expected) in saved.companions.iter().chain([(&segment_file(base, "log"), &saved.log)]) {

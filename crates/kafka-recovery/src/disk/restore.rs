@@ -98,7 +98,7 @@ impl Restore {
         let source = self.path.join(&directory.name);
         let mut missing = Missing { removal, partition, source, segments: Vec::new(), blocked: None };
         for planned in wanted.into_iter().rev() {
-            match SavedSegment::verify(&missing.source, planned.base) {
+            match SavedSegment::verify(&missing.source, planned.base, planned.bytes) {
                 Ok(saved) => missing.segments.push((*planned, saved)),
                 Err(damage) => {
                     let why = format!(

@@ -99,3 +99,17 @@ pub(in crate::recovery) fn damaged_copy_never_reaches_the_broker(loader: &Loader
     let _ = broker.run(&restore).exits(0);
     assert!(!has(at, "index") && !has(at, "timeindex") && load_copy(loader, &broker) == original);
 }
+
+#[test]
+fn segment_of_another_partition_is_not_restored() {
+    let broker = StoppedBroker::new(&[PLAIN, TXN], ALL_EXPIRED);
+    let (bases, restore) = (broker.bases(PLAIN), move_segments(&broker, ""));
+    let archive = broker.other.path().join(broker.archive());
+    for file in fs::read_dir(archive.join(TXN)).unwrap().map(Result::unwrap) {
+        if file.file_name().to_string_lossy().starts_with("00000000000000000000.") {
+            fs::copy(file.path(), archive.join(PLAIN).join(file.file_name())).unwrap();
+        }
+    }
+    assert!(broker.run(&restore).exits(4).out.contains("has changed"));
+    assert_eq!(broker.bases(PLAIN)[0], bases[1]);
+}
