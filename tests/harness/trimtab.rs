@@ -170,6 +170,14 @@ impl Running {
     /// If the signal cannot be sent.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
+        self.wait_until_frozen();
+    }
+
+    /// Waits until it has stopped or exited.
+    ///
+    /// # Panics
+    /// If its status cannot be read.
+    pub fn wait_until_frozen(&self) {
         wait_until_frozen(&self.child).expect("freezing trimtab");
     }
 

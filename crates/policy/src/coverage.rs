@@ -7,7 +7,7 @@ use trimtab_events::names::{Naming, Pattern, PatternSet, partitioned_topic_of};
 use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
 
 use crate::compiled::names_of;
-use crate::config::PolicyConfig;
+use crate::keepers::{listed_patterns, stored_patterns};
 use crate::policy::Policy;
 use crate::stored_protections::is_active;
 
@@ -166,11 +166,7 @@ impl Coverage {
             }
         }
         warnings.extend(self.listed_warnings(policy, &miss));
-        let defaults = PolicyConfig::default().protect;
-        let listed = policy.protect.entries().iter().map(|(pattern, ())| pattern);
-        let listed = listed.filter(|pattern| defaults.iter().all(|default| default != pattern.text()));
-        let stored = policy.stored.0.entries().iter().filter(|(_, one)| is_active(one.until_ms, report.started_ms));
-        for pattern in listed.chain(stored.map(|(pattern, _)| pattern)) {
+        for pattern in listed_patterns(policy).chain(stored_patterns(policy, report.started_ms)) {
             if self.is_in_reach(pattern, policy, report) && !self.has(Match::Covered, pattern) {
                 warnings.push(format!("protection {:?} {miss}", pattern.text()));
             }

@@ -1,4 +1,4 @@
-//! Lists what keeps data in a system that has no scan, and in which no rule deletes anything.
+//! Lists the protections, exclusions and rules that keep data.
 
 use trimtab_events::names::Pattern;
 
@@ -19,24 +19,34 @@ pub enum Keeper<'a> {
     Rule(&'a str),
 }
 
-/// The unexpired patterns that keep data of `target`, without the default protections.
+/// The unexpired patterns that keep data of `target`, without the default protections. It is for a system that has no
+/// scan, and in which no rule deletes anything.
 pub fn list_keepers<'a>(policy: &'a Policy, target: &str, now_ms: i64) -> Vec<(Pattern, Keeper<'a>)> {
-    let defaults = PolicyConfig::default().protect;
-    let stored = policy.stored.0.entries().iter().filter(|(_, protection)| is_active(protection.until_ms, now_ms));
-    let listed =
-        policy.protect.entries().iter().filter(|(pattern, ())| defaults.iter().all(|name| name != pattern.text()));
     let keeps = |rule: &Rule| {
         let protects = rule.protect.as_ref().is_some_and(|protect| is_active(protect.until_ms, now_ms));
         rule.is_for(target) && (protects || rule.retains() || matches!(rule.action, Action::Keep | Action::Report))
     };
     let rules = policy.rule_patterns.entries().iter().map(|(pattern, at)| (pattern, &policy.rules[*at].rule));
-    stored
-        .map(|(pattern, _)| (pattern, Keeper::Store))
-        .chain(listed.map(|(pattern, ())| (pattern, Keeper::List)))
+    stored_patterns(policy, now_ms)
+        .map(|pattern| (pattern, Keeper::Store))
+        .chain(listed_patterns(policy).map(|pattern| (pattern, Keeper::List)))
         .chain(policy.exclusions.entries().iter().map(|(pattern, ())| (pattern, Keeper::Exclusion)))
         .chain(rules.filter(|(_, rule)| keeps(rule)).map(|(pattern, rule)| (pattern, Keeper::Rule(&rule.name))))
         .map(|(pattern, keeper)| (pattern.clone(), keeper))
         .collect()
+}
+
+/// The stored protections that have not expired.
+pub(crate) fn stored_patterns(policy: &Policy, now_ms: i64) -> impl Iterator<Item = &Pattern> {
+    let stored = policy.stored.0.entries().iter();
+    stored.filter(move |(_, protection)| is_active(protection.until_ms, now_ms)).map(|(pattern, _)| pattern)
+}
+
+/// The `protect` list, without the default protections.
+pub(crate) fn listed_patterns(policy: &Policy) -> impl Iterator<Item = &Pattern> {
+    let defaults = PolicyConfig::default().protect;
+    let listed = policy.protect.entries().iter().map(|(pattern, ())| pattern);
+    listed.filter(move |pattern| defaults.iter().all(|default| default != pattern.text()))
 }
 
 /// Every rule that covers a topic. Unlike in [`Policy::effective_rule`], an earlier rule hides none.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::copies::{SavedSegment, is_rebuildable, save_file};
+use super::copies::{Origin, SavedSegment, is_rebuildable, save_file};
 use super::partition::Partition;
 use super::selection::Removal;
 use crate::checkpoint::read_if_exists;
@@ -20,7 +20,7 @@ use crate::repair::replace;
 use crate::space::format_size;
 
 pub(super) const MANIFEST: &str = "moved-segments.json";
-const FORMAT: &str = "trimtab.kafka-moved.v2";
+const FORMAT: &str = "trimtab.kafka-moved.v3";
 
 /// What a directory of moved segments may contain, and where they came from.
 #[derive(Debug, Serialize, Deserialize)]
@@ -121,16 +121,22 @@ impl Archive {
         Ok(Self { path: path.to_path_buf() })
     }
 
-    /// Copies and flushes the first `bytes` of a segment, and its other files. Indexes that the broker would have rebuilt
+    /// Copies and flushes the planned bytes of a segment, and its other files. Indexes that the broker would have rebuilt
     /// are left out, so that it also rebuilds them after a restore.
-    pub(super) fn save(&self, partition: &Partition<'_>, at: usize, bytes: u64, needs_recovery: bool) -> Result<()> {
+    pub(super) fn save(
+        &self,
+        partition: &Partition<'_>,
+        at: usize,
+        origin: Origin,
+        needs_recovery: bool,
+    ) -> Result<()> {
         let (segment, directory) = (&partition.files.segments[at], self.path.join(&partition.directory.name));
         create_private_dir(&directory, Owner::of_path(&partition.path)?)?;
         let save = |name: &str, limit| save_file(&partition.path, &directory, name, limit);
         let names = segment.companions.iter().filter(|name| !needs_recovery || !is_rebuildable(name));
         let companions = names.map(|name| Ok((name.clone(), save(name, u64::MAX)?))).collect::<Result<_>>()?;
-        let saved = SavedSegment { companions, log: save(&segment_file(segment.base, "log"), bytes)? };
-        saved.write(&directory, segment.base, Owner::of_path(&partition.log_path(at))?)
+        let saved = SavedSegment { companions, log: save(&segment_file(segment.base, "log"), origin.bytes)?, origin };
+        saved.write(&directory, Owner::of_path(&partition.log_path(at))?)
     }
 }
 

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use crc32c::Crc32cReader;
 use serde::{Deserialize, Serialize};
 
+use super::broker::Broker;
 use super::listing::companion_offset;
+use super::selection::{ExpiredSegment, Removal};
 use crate::error::{Error, Result};
 use crate::file_names::segment_file;
 use crate::files::{TEMP_SUFFIX, remove, rename};
@@ -24,9 +26,34 @@ pub(super) struct Checksum {
     crc32c: u32,
 }
 
+/// Identifies a segment. Its batches do not name their partition, and a misplaced copy agrees with its own checksums.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    cluster_id: String,
+    broker: String,
+    directory: String,
+    topic_id: Option<String>,
+    base: i64,
+    pub(super) bytes: u64,
+}
+
+impl Origin {
+    pub(super) fn of(broker: &Broker, removal: &Removal, segment: &ExpiredSegment) -> Self {
+        Self {
+            cluster_id: broker.cluster_id().to_owned(),
+            broker: broker.node_id().to_owned(),
+            directory: removal.directory.clone(),
+            topic_id: removal.topic_id.clone(),
+            base: segment.base,
+            bytes: segment.bytes,
+        }
+    }
+}
+
 /// The moved files of one segment.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedSegment {
+    pub(super) origin: Origin,
     pub(super) log: Checksum,
     /// By file name.
     pub(super) companions: BTreeMap<String, Checksum>,
@@ -39,6 +66,8 @@ pub(super) enum Damage {
     Missing(PathBuf),
     #[error("{} has changed since the move", .0.display())]
     Changed(PathBuf),
+    #[error("{} belongs to another segment, partition or broker", .0.display())]
+    Foreign(PathBuf),
     #[error("{} cannot be read ({})", .0.display(), .1)]
     Unreadable(PathBuf, #[source] std::io::Error),
 }
@@ -54,13 +83,14 @@ impl Damage {
 
 impl SavedSegment {
     /// Also flushes the names of the files that were copied to `directory`.
-    pub(super) fn write(&self, directory: &Path, base: i64, owner: Owner) -> Result<()> {
+    pub(super) fn write(&self, directory: &Path, owner: Owner) -> Result<()> {
         let text = serde_json::to_string(self).map_err(|error| Error::io("write", directory)(error.into()))?;
-        replace(directory, &segment_file(base, CHECKSUMS), &text, owner)
+        replace(directory, &segment_file(self.origin.base, CHECKSUMS), &text, owner)
     }
 
     /// Reads every file of the segment. Leaves out both indexes if one is damaged, so that the broker rebuilds them.
-    pub(super) fn verify(directory: &Path, base: i64, planned_bytes: u64) -> std::result::Result<Self, Damage> {
+    pub(super) fn verify(directory: &Path, origin: &Origin) -> std::result::Result<Self, Damage> {
+        let base = origin.base;
         let [log, path] = ["log", CHECKSUMS].map(|suffix| directory.join(segment_file(base, suffix)));
         // If the whole segment is gone, the operator must look for the log and not for its checksums.
         log.metadata().map_err(|error| Damage::of_read(&log, error))?;
@@ -70,8 +100,9 @@ impl SavedSegment {
         if !saved.companions.keys().all(|name| companion_offset(name).is_some()) {
             return Err(Damage::Changed(path));
         }
-        // Another partition's segment agrees with its own checksums.
-        if saved.log.bytes != planned_bytes {
+        if saved.origin != *origin {
+            return Err(Damage::Foreign(path));
+        } else if saved.log.bytes != origin.bytes {
             return Err(Damage::Changed(log));
         }
         let mut has_indexes = true;

@@ -6,6 +6,7 @@
 
 use super::archive::{Archive, last_run_ms};
 use super::broker::Broker;
+use super::copies::Origin;
 use super::listing::Listing;
 use super::partition::{Kept, Partition};
 use super::selection::{ExpiredSegment, Removal, Request};
@@ -22,10 +23,9 @@ const INDEXES: [&str; 2] = ["index", "timeindex"];
 #[derive(Debug)]
 pub struct Revalidated<'a> {
     partition: Partition<'a>,
-    /// The partition's first segments.
-    segments: Vec<ExpiredSegment>,
+    /// Its segments are the partition's first.
+    remaining: Removal,
     needs_recovery: Vec<bool>,
-    first_kept: Option<i64>,
 }
 
 impl Broker {
@@ -62,12 +62,8 @@ impl Broker {
         if !is_covered {
             return Err(found.kept.unwrap_or_else(changed));
         }
-        Ok(Some(Revalidated {
-            partition,
-            segments,
-            needs_recovery: found.needs_recovery,
-            first_kept: planned.first_kept,
-        }))
+        let remaining = Removal { segments, ..planned.clone() };
+        Ok(Some(Revalidated { partition, remaining, needs_recovery: found.needs_recovery }))
     }
 }
 
@@ -85,9 +81,9 @@ impl Removal {
 }
 
 impl Revalidated<'_> {
-    /// The segments that [`Self::execute`] removes.
-    pub fn segments(&self) -> &[ExpiredSegment] {
-        &self.segments
+    /// What [`Self::execute`] removes.
+    pub fn remaining(&self) -> &Removal {
+        &self.remaining
     }
 
     /// Removes the segments, after copying each to `archive` if there is one. `removed` counts them, also after an error.
@@ -97,13 +93,14 @@ impl Revalidated<'_> {
     pub fn execute(&self, archive: Option<&Archive>, removed: &mut usize) -> Result<()> {
         let (partition, path) = (&self.partition, &self.partition.path);
         check_writable(path)?;
-        for (at, planned) in self.segments.iter().enumerate() {
+        for (at, planned) in self.remaining.segments.iter().enumerate() {
             let segment = &partition.files.segments[at];
             if let Some(archive) = archive {
-                archive.save(partition, at, planned.bytes, self.needs_recovery[at])?;
+                let origin = Origin::of(partition.broker, &self.remaining, planned);
+                archive.save(partition, at, origin, self.needs_recovery[at])?;
             }
             partition.broker.complete_locks()?;
-            let log_end = self.first_kept.filter(|_| at + 1 == partition.files.segments.len());
+            let log_end = self.remaining.first_kept.filter(|_| at + 1 == partition.files.segments.len());
             let create = |name: String, owner| write(path, &name, &Data::Bytes(&[]), owner, CommitMode::Flushed);
             let owner = Owner::of_path(&partition.log_path(at))?;
             if let Some(log_end) = log_end {
@@ -123,7 +120,7 @@ impl Revalidated<'_> {
                 INDEXES.iter().try_for_each(|suffix| create(segment_file(log_end, suffix), owner))?;
             }
         }
-        if self.first_kept.is_none() {
+        if self.remaining.first_kept.is_none() {
             std::fs::remove_dir_all(path).map_err(Error::io("delete", path))?;
             return sync_dir(&partition.dir.path);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::archive::{MANIFEST, Manifest, check_space};
 use super::broker::{Access, Broker};
-use super::copies::{SavedSegment, restore_file};
+use super::copies::{Origin, SavedSegment, restore_file};
 use super::partition::{Kept, Partition};
 use super::selection::{ExpiredSegment, Removal};
 use crate::checkpoint::format_offsets;
@@ -98,7 +98,7 @@ impl Restore {
         let source = self.path.join(&directory.name);
         let mut missing = Missing { removal, partition, source, segments: Vec::new(), blocked: None };
         for planned in wanted.into_iter().rev() {
-            match SavedSegment::verify(&missing.source, planned.base, planned.bytes) {
+            match SavedSegment::verify(&missing.source, &Origin::of(&self.broker, removal, planned)) {
                 Ok(saved) => missing.segments.push((*planned, saved)),
                 Err(damage) => {
                     let why = format!(

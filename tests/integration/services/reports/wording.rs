@@ -32,6 +32,10 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
     );
     assert!(outputs[3].find("leaf nodes") < outputs[3].find("done"), "{}", outputs[3]);
     assert_lacks(&text(&cli, &["run", "--apply"]).exits(0).out, &["topic", "ledger", "cursor", "leaf nodes", "bookie"]);
+
+    cli.plan(&[]);
+    let empty = cli.apply(&[]).exits(0);
+    assert!(empty.out.is_empty() && empty.err.contains("no actions"), "{empty:?}");
 }
 
 #[test]

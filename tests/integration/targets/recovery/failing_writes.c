@@ -2,7 +2,8 @@
 //
 // FAIL_AT is the number of that call, from 1. FAIL_WITH is "error" (EIO, once), "full" (ENOSPC, also for every later
 // call that takes space) or "kill". The name of the call that failed is written to standard error. With "list", no
-// call fails and each is written there. With "read", only reads are counted, and one fails with EIO.
+// call fails and each is written there. With "read", only reads are counted, and one fails with EIO. With
+// "freeze", the process stops until SIGCONT, and the call then succeeds.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -35,6 +36,7 @@ static bool fails(const char *call, const char *path, bool takes_space) {
     if (number == at) {
         dprintf(STDERR_FILENO, "injected: %s %s\n", call, path);
         if (strcmp(with, "kill") == 0) raise(SIGKILL);
+        if (strcmp(with, "freeze") == 0) return raise(SIGSTOP) != 0;
     } else if (!(number > at && full && takes_space)) {
         return false;
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
-use trimtab_tests::trimtab::CommandOutput;
+use trimtab_tests::trimtab::{CommandOutput, Running, spawn_command};
 
 use super::support::{
     FIXTURE_NOW, MARKER, all_files, build_preload, content, differences, fixture, in_memory, keep_only,
@@ -47,9 +47,13 @@ fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> CommandOu
 }
 
 /// Runs `command`, and fails its write number `at` below `top`.
-pub(super) fn run_failing(mut command: Command, top: &Path, preload: &Path, with: &str, at: u32) -> CommandOutput {
+pub(super) fn run_failing(command: Command, top: &Path, preload: &Path, with: &str, at: u32) -> CommandOutput {
+    spawn_failing(command, top, preload, with, at).wait()
+}
+
+pub(super) fn spawn_failing(mut command: Command, top: &Path, preload: &Path, with: &str, at: u32) -> Running {
     command.env("LD_PRELOAD", preload).env("FAIL_BELOW", top).env("FAIL_WITH", with).env("FAIL_AT", at.to_string());
-    trimtab_tests::trimtab::spawn_command(command).wait()
+    spawn_command(command)
 }
 
 fn epochs(top: &Path) -> Vec<String> {

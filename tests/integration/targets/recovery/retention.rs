@@ -8,4 +8,5 @@ pub(super) mod kills;
 pub(super) mod report;
 pub(super) mod restore;
 mod soak;
+mod state_failures;
 pub(super) mod twins;

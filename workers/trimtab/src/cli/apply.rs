@@ -55,7 +55,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     };
     match Client::of(config, &context.stop).execute(&plan, &crate::wiring::user_name(), &mut print).await {
         Ok(()) if totals.planned == 0 => {
-            println!("The plan has no actions to execute.");
+            report_empty_plan(context);
             Ok(Exit::Done)
         }
         Err(e) if e.is::<LimitExceeded>() => {
@@ -64,6 +64,12 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         }
         result => result.map(|()| totals.finish(context.json())),
     }
+}
+
+/// JSON output has one line for each action, and nothing else.
+pub(super) fn report_empty_plan(context: &Context) {
+    let message = "The plan has no actions to execute.";
+    if context.json() { eprintln!("{message}") } else { println!("{message}") }
 }
 
 /// The totals of the outcomes so far.

@@ -152,3 +152,15 @@ fn longer_topic_retention_and_later_protection_get_the_warning() {
     assert_eq!([PLAIN, TXN, "lab-gzip-1-0"].map(|name| applied.err.contains(name)), [true, false, true], "{applied:?}");
     assert_eq!(exposure(&broker, PLAIN), Some(("expired".to_owned(), Some(broker.log_bytes(PLAIN)))));
 }
+
+#[test]
+fn empty_plan_warns_of_a_later_protection() {
+    let broker = StoppedBroker::new(&[PLAIN], ALL_EXPIRED);
+    set_offset(&broker.dir, "replication-offset-checkpoint", PLAIN, Some(0));
+    let _ = broker.plan("--move-to moved").exits(0);
+    let _ = broker.run("protect kafka://lab-plain-0 --by legal").exits(0);
+    let applied = broker.apply().exits(0);
+    assert!(applied.out.contains("no actions") && applied.err.contains(&format!("{PLAIN} (at risk")), "{applied:?}");
+    assert_eq!(broker.run("apply plan.json --output json").exits(0).out, "");
+    assert!(!broker.other.path().join("moved").exists());
+}

@@ -102,14 +102,17 @@ pub(in crate::recovery) fn damaged_copy_never_reaches_the_broker(loader: &Loader
 
 #[test]
 fn segment_of_another_partition_is_not_restored() {
-    let broker = StoppedBroker::new(&[PLAIN, TXN], ALL_EXPIRED);
+    let (broker, sibling) = (StoppedBroker::new(&[PLAIN], ALL_EXPIRED), "lab-plain-0-1");
+    // Records of a fixed size give partitions the same offsets and lengths.
+    copy(&broker.dir.join(PLAIN), &broker.dir.join(sibling)).unwrap();
+    set_offset(&broker.dir, "replication-offset-checkpoint", sibling, Some(324));
     let (bases, restore) = (broker.bases(PLAIN), move_segments(&broker, ""));
     let archive = broker.other.path().join(broker.archive());
-    for file in fs::read_dir(archive.join(TXN)).unwrap().map(Result::unwrap) {
+    for file in fs::read_dir(archive.join(sibling)).unwrap().map(Result::unwrap) {
         if file.file_name().to_string_lossy().starts_with("00000000000000000000.") {
             fs::copy(file.path(), archive.join(PLAIN).join(file.file_name())).unwrap();
         }
     }
-    assert!(broker.run(&restore).exits(4).out.contains("has changed"));
-    assert_eq!(broker.bases(PLAIN)[0], bases[1]);
+    assert!(broker.run(&restore).exits(4).out.contains("belongs to another"));
+    assert_eq!((broker.bases(PLAIN)[0], broker.bases(sibling)[0]), (bases[1], 0));
 }

@@ -1,15 +1,18 @@
 //! `apply` for a plan of `disk free`: removes exactly the planned segments, if the broker's retention still would.
 
+use anyhow::Context as _;
 use serde_json::json;
 use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
 use trimtab_recovery::internal::{Access, Archive, Broker, Guard, Kept, Removal, Request, Revalidated};
 use trimtab_runtime::clock::{Clock, timestamp};
+use trimtab_runtime::journal::JournalError;
 
 use super::plan_file::FreePlan;
-use super::protections::Protections;
+use super::protections::{Holds, Protections};
 use super::records::{Change, LOG, Records};
 use super::{check_state_volume, open_broker, text, usage_unless_busy};
+use crate::cli::apply::report_empty_plan;
 use crate::cli::args::ApplyArgs;
 use crate::cli::table::{printable, size};
 use crate::cli::{Context, Exit};
@@ -21,11 +24,6 @@ pub(crate) async fn apply(context: &Context, args: &ApplyArgs, plan: &FreePlan) 
     let mut config = context.global.kafka_config()?;
     args.caps.apply(&mut config)?;
     config.override_bus(args.nats.as_deref());
-    if plan.selection.removals.is_empty() {
-        println!("The plan has no actions to execute.");
-        text::warn_of_exposure(&plan.selection.exposed);
-        return Ok(Exit::Done);
-    }
     check_plan(plan, &config)?;
     if let Some(why) = plan.exceeded_limit(&config.caps, Clock::system().now_ms()) {
         eprintln!("{}", LimitExceeded(why));
@@ -69,69 +67,29 @@ async fn remove_all(
     if let Some(directory) = &plan.state_dir {
         protections.process.require_protections_of(directory).await?;
     }
-    drop(protections.read().await?);
+    let holds = protections.read().await?;
     let verdict = if plan.move_to.is_some() { "move-segments" } else { "delete-segments" };
     let records = Records { journal: protections.process.open_forwarded_log(LOG)?, broker, run: plan.id, verdict };
     records.conclude_interrupted().await?;
-    let archive =
-        plan.archive().map(|path| Archive::create(broker, &path, removals)).transpose().map_err(usage_unless_busy)?;
-    records.approve(removals.len(), plan.bytes()).await?;
-    let run = Run { plan, broker, protections, records, archive };
-    let mut changes = Vec::new();
-    for removal in removals.iter().take_while(|_| !context.stop.is_cancelled()) {
-        let change = run.remove(removal).await?;
-        change.print(context.json(), "freed")?;
-        changes.push(change);
+    let mut run = Run { context, plan, broker, protections, holds, records, archive: None, changes: Vec::new() };
+    if !removals.is_empty() {
+        let archive = plan.archive().map(|path| Archive::create(broker, &path, removals));
+        run.archive = archive.transpose().map_err(usage_unless_busy)?;
+        run.records.approve(removals.len(), plan.bytes()).await?;
     }
-    let [done, skipped, failed] = [Status::Done, Status::Skipped, Status::Failed]
-        .map(|status| changes.iter().filter(|change| change.status == status).count());
-    // More can have expired or been protected since the plan.
-    let holds = protections.read().await?;
-    let exposed = broker.find_exposed(run.request(&|topic, partition| holds.look_up(topic, partition)));
-    if !context.json() {
-        println!(
-            "\n{done} done, {skipped} skipped, {failed} failed; {} freed",
-            size(changes.iter().map(|change| change.bytes).sum())
-        );
-        println!("{}", text::free_space(broker));
-        print_next_steps(context, plan, done > 0, !exposed.is_empty());
-    }
-    text::warn_of_exposure(&exposed);
-    if changes.len() < removals.len() {
-        let (left, planned) = (removals.len() - changes.len(), count(removals.len(), "planned action"));
-        eprintln!("interrupted: {left} of {planned} did not run; apply the plan again to continue");
-    }
-    Ok(match () {
-        () if done == removals.len() => Exit::Done,
-        () if failed == removals.len() => Exit::Failed,
-        () => Exit::Partial,
-    })
-}
-
-fn print_next_steps(context: &Context, plan: &FreePlan, has_freed: bool, is_exposed: bool) {
-    if let Some(archive) = plan.archive() {
-        let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
-        println!(
-            "The segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
-             bring them back."
-        );
-    }
-    if has_freed {
-        let lead = if is_exposed { "First save the protected data that the warning names. Then" } else { "Next," };
-        println!(
-            "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all that \
-             it has missed, so compare its size with the leader's first.",
-            text::quoted(&plan.properties)
-        );
-    }
+    let removed = run.remove_planned().await;
+    run.finish(removed).await
 }
 
 struct Run<'a> {
+    context: &'a Context,
     plan: &'a FreePlan,
     broker: &'a Broker,
     protections: &'a Protections,
+    holds: Holds,
     records: Records<'a>,
     archive: Option<Archive>,
+    changes: Vec<Change>,
 }
 
 impl Run<'_> {
@@ -140,37 +98,100 @@ impl Run<'_> {
     }
 
     /// Fails only if the protections cannot be read or the audit log cannot be written.
-    async fn remove(&self, removal: &Removal) -> anyhow::Result<Change> {
-        let (mut change, holds) = (Change::of(removal), self.protections.read().await?);
+    async fn remove_planned(&mut self) -> anyhow::Result<()> {
+        for removal in self.plan.selection.removals.iter().take_while(|_| !self.context.stop.is_cancelled()) {
+            self.remove(removal).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&mut self, removal: &Removal) -> anyhow::Result<()> {
+        self.protections.refresh(&mut self.holds).await?;
+        let (mut change, mut refreshed) = (Change::of(removal), Ok(()));
         let revalidated =
-            self.broker.revalidate(removal, self.request(&|topic, partition| holds.look_up(topic, partition)));
+            self.broker.revalidate(removal, self.request(&|topic, partition| self.holds.look_up(topic, partition)));
         match revalidated {
             Ok(None) => {
                 change.end_with(Status::Done, Kept::new("gone", "the segments were removed earlier"));
-                return Ok(change);
+                return self.report(change);
             }
-            Ok(Some(due)) => self.execute(removal, &due, &mut change).await?,
+            Ok(Some(due)) => {
+                self.intend(due.remaining(), &change).await?;
+                // Revalidation can take minutes, in which a protection may have been added.
+                refreshed = self.protections.refresh(&mut self.holds).await;
+                match &refreshed {
+                    Ok(()) => self.execute(&due, &mut change),
+                    Err(error) => change.end_with(Status::Skipped, Kept::new(Kept::UNKNOWN, error.to_string())),
+                }
+            }
             Err(kept) => change.end_with(Status::Skipped, kept),
         }
-        self.records.conclude(&change, Some(change.bytes)).await?;
-        Ok(change)
+        let concluded = self.records.conclude(&change, Some(change.bytes)).await;
+        self.report(change)?;
+        concluded?;
+        refreshed
     }
 
-    async fn execute(&self, removal: &Removal, due: &Revalidated<'_>, change: &mut Change) -> anyhow::Result<()> {
-        let remaining = Removal { segments: due.segments().to_vec(), ..removal.clone() };
-        let evidence = json!({ "removal": remaining, "move_to": self.plan.archive(), "override": self.plan.overrides.get(&removal.topic) });
-        self.records.intend(change, remaining.bytes(), self.describe(&remaining), evidence).await?;
-        // Revalidation can take minutes, in which a protection may have been added.
-        if let Err(kept) = self.protections.read().await?.look_up(&removal.topic, removal.partition) {
+    async fn intend(&self, removal: &Removal, change: &Change) -> Result<u64, JournalError> {
+        let given = self.plan.overrides.get(&removal.topic);
+        let evidence = json!({ "removal": removal, "move_to": self.plan.archive(), "override": given });
+        self.records.intend(change, removal.bytes(), self.describe(removal), evidence).await
+    }
+
+    fn execute(&self, due: &Revalidated<'_>, change: &mut Change) {
+        let (removal, mut removed) = (due.remaining(), 0);
+        if let Err(kept) = self.holds.look_up(&removal.topic, removal.partition) {
             change.end_with(Status::Skipped, kept);
-            return Ok(());
-        }
-        let mut removed = 0;
-        if let Err(error) = due.execute(self.archive.as_ref(), &mut removed) {
+        } else if let Err(error) = due.execute(self.archive.as_ref(), &mut removed) {
             change.end_with(Status::Failed, Kept::new("error", error.to_string()));
         }
-        change.count(&remaining.segments[..removed]);
+        change.count(&removal.segments[..removed]);
+    }
+
+    fn report(&mut self, change: Change) -> anyhow::Result<()> {
+        change.print(self.context.json(), "freed")?;
+        self.changes.push(change);
         Ok(())
+    }
+
+    /// Prints the totals and the data at risk, also after an error, because the operator may start the broker anyway.
+    async fn finish(mut self, removed: anyhow::Result<()>) -> anyhow::Result<Exit> {
+        // More can have expired or been protected since the plan.
+        let refreshed = self.protections.refresh(&mut self.holds).await;
+        let exposed = self.broker.find_exposed(self.request(&|topic, partition| self.holds.look_up(topic, partition)));
+        let (ended, planned) = (self.changes.len(), self.plan.selection.removals.len());
+        let [done, skipped, failed] = [Status::Done, Status::Skipped, Status::Failed]
+            .map(|status| self.changes.iter().filter(|change| change.status == status).count());
+        if planned == 0 {
+            report_empty_plan(self.context);
+        } else if !self.context.json() {
+            let freed = size(self.changes.iter().map(|change| change.bytes).sum());
+            println!("\n{done} done, {skipped} skipped, {failed} failed; {freed} freed");
+            println!("{}", text::free_space(self.broker));
+            let may_start = done > 0 && removed.is_ok() && refreshed.is_ok();
+            print_next_steps(self.context, self.plan, may_start, !exposed.is_empty());
+        }
+        text::warn_of_exposure(&exposed);
+        if refreshed.is_err() {
+            eprintln!(
+                "warning: cannot tell what the broker deletes from data whose protection was added during this run"
+            );
+        }
+        let actions = count(planned, "planned action");
+        removed.and(refreshed).with_context(|| {
+            format!(
+                "stopped after {ended} of {actions} (correct the cause, and apply the plan again before the broker \
+                 starts)"
+            )
+        })?;
+        if ended < planned {
+            eprintln!("interrupted: {} of {actions} did not run; apply the plan again to continue", planned - ended);
+        }
+        Ok(match () {
+            () if done == planned => Exit::Done,
+            () if failed == planned => Exit::Failed,
+            () => Exit::Partial,
+        })
     }
 
     fn describe(&self, removal: &Removal) -> Reason {
@@ -185,5 +206,23 @@ impl Run<'_> {
         };
         let says = format!("{segments} in {} on broker {}: {why}", path.display(), self.broker.node_id());
         Reason { rule: "retention".into(), says, inputs: Default::default() }
+    }
+}
+
+fn print_next_steps(context: &Context, plan: &FreePlan, may_start: bool, is_exposed: bool) {
+    if let Some(archive) = plan.archive() {
+        let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
+        println!(
+            "The segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
+             bring them back."
+        );
+    }
+    if may_start {
+        let lead = if is_exposed { "First save the protected data that the warning names. Then" } else { "Next," };
+        println!(
+            "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all \
+             that it has missed, so compare its size with the leader's first.",
+            text::quoted(&plan.properties)
+        );
     }
 }

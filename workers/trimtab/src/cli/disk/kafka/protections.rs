@@ -8,6 +8,7 @@ use trimtab_policy::internal::{Keeper, list_covering_rules, list_keepers};
 use trimtab_policy::{Action, PROTECTED, Policy};
 use trimtab_recovery::internal::{Floor, Kept};
 use trimtab_runtime::internal::systems::KAFKA;
+use trimtab_runtime::worker::Failure;
 
 use crate::cli::Context;
 use crate::config::ProcessConfig;
@@ -62,9 +63,19 @@ impl Protections {
         Ok(Protections { policy: policy.with_exclusions(&[exclude, &elsewhere].concat())?, process, elsewhere })
     }
 
-    /// Reads the store.
+    /// Reads the store before anything is removed.
     pub(super) async fn read(&self) -> anyhow::Result<Holds> {
-        let policy = self.policy.with_stored(self.process.activity().load_protections().await.context(UNREADABLE)?);
+        self.load().await.context(UNREADABLE)
+    }
+
+    /// Reads the store during a run. After an error, `holds` are still the last that were read.
+    pub(super) async fn refresh(&self, holds: &mut Holds) -> anyhow::Result<()> {
+        *holds = self.load().await.context("cannot read the protections")?;
+        Ok(())
+    }
+
+    async fn load(&self) -> Result<Holds, Failure> {
+        let policy = self.policy.with_stored(self.process.activity().load_protections().await?);
         Ok(Holds { policy, now_ms: self.process.clock.now_ms(), elsewhere: self.elsewhere.clone() })
     }
 }

@@ -9,6 +9,7 @@ use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
 use trimtab_recovery::internal::{Broker, ExpiredSegment, Kept, Removal};
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::internal::audit::IntentView;
 use trimtab_runtime::internal::systems::KAFKA;
 use trimtab_runtime::journal::{Entry, Journal, JournalError, Record, RecordKind};
 use trimtab_runtime::telemetry;
@@ -134,13 +135,13 @@ impl Records<'_> {
 
     /// The run, the result and the freed bytes of an intent. `None` if it is for other log dirs.
     fn examine<'a>(&'a self, intent: &'a Record) -> Option<(Records<'a>, Change, Option<u64>)> {
-        let (body, broker, decision) = (&intent.body, self.broker, &intent.body["decision"]);
-        let removal = Removal::deserialize(&body["evidence"]["removal"]).ok()?;
-        let is_same_broker = body["cluster"] == broker.cluster_id() && body["broker"]["id"] == broker.node_id();
+        let (body, broker) = (IntentView(&intent.body), self.broker);
+        let removal = Removal::deserialize(&body.evidence().0["removal"]).ok()?;
+        let is_same_broker = body.cluster() == Some(broker.cluster_id()) && body.0["broker"]["id"] == broker.node_id();
         if !is_same_broker || !broker.paths().contains(&removal.log_dir) {
             return None;
         }
-        let (run, verdict) = (Uuid::deserialize(&decision["scan"]["id"]).ok()?, decision["verdict"].as_str()?);
+        let (run, verdict) = (body.decision().scan().id()?.parse().ok()?, body.decision().verdict());
         let earlier = Records { journal: self.journal.clone(), broker, run, verdict };
         let mut change = Change { id: intent.id.parse().ok()?, started_ms: intent.at_ms, ..Change::of(&removal) };
         let Some(absent) = removal.count_absent(intent.at_ms) else {

@@ -5,6 +5,7 @@ use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
 use trimtab_recovery::internal::{Access, Kept, Missing, Removal, Restore};
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::JournalError;
 
 use super::records::{Change, LOG, RESTORE, Records};
 use super::{check_state_volume, text, usage_unless_busy};
@@ -16,7 +17,6 @@ use crate::wiring;
 pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Result<Exit> {
     let access = if args.apply { Access::Locked } else { Access::Stopped };
     let restore = Restore::open(&args.directory, access).map_err(usage_unless_busy)?;
-    let partitions = restore.find_missing()?;
     let mut records = None;
     if args.apply {
         let config = context.global.kafka_config()?;
@@ -24,15 +24,20 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
         let journal = wiring::open_audit_log(&config, LOG, Clock::system())?;
         let opened = Records { journal, broker: restore.broker(), run: uuid::Uuid::now_v7(), verdict: RESTORE };
         opened.conclude_interrupted().await?;
-        if !partitions.is_empty() {
-            let bytes = partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum();
-            opened.approve(partitions.len(), bytes).await?;
-        }
         records = Some(opened);
     }
-    let (mut bytes, mut incomplete) = (0, Vec::new());
+    let partitions = restore.find_missing()?;
+    if let Some(records) = records.as_ref().filter(|_| !partitions.is_empty()) {
+        let bytes = partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum();
+        records.approve(partitions.len(), bytes).await?;
+    }
+    let (mut bytes, mut incomplete, mut recorded) = (0, Vec::new(), Ok(()));
     for (removal, missing) in partitions {
-        let change = restore_partition(&args, records.as_ref(), removal, missing).await?;
+        let mut change = Change::of(removal);
+        change.end_with(Status::Skipped, Kept::new("error", "the audit log cannot be written"));
+        if recorded.is_ok() {
+            recorded = restore_partition(&args, records.as_ref(), removal, missing, &mut change).await;
+        }
         change.print(context.json(), if args.apply { "restored" } else { "would get back" })?;
         bytes += change.bytes;
         if change.reason.is_some() {
@@ -57,25 +62,25 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
             text::free_space(restore.broker())
         );
     }
-    if incomplete.is_empty() {
-        return Ok(Exit::Done);
+    if !incomplete.is_empty() {
+        eprintln!(
+            "warning: the restore is incomplete for {}. Correct the causes and run it again before the broker starts, \
+             because no restore is possible afterwards",
+            text::names(&incomplete)
+        );
     }
-    eprintln!(
-        "warning: the restore is incomplete for {}. Correct the causes and run it again before the broker starts, \
-         because no restore is possible afterwards",
-        text::names(&incomplete)
-    );
-    Ok(Exit::Partial)
+    recorded?;
+    Ok(if incomplete.is_empty() { Exit::Done } else { Exit::Partial })
 }
 
-/// A dry run has no `records`.
+/// Leaves `change` as it is if the intent cannot be written. A dry run has no `records`.
 async fn restore_partition(
     args: &RestoreArgs,
     records: Option<&Records<'_>>,
     removal: &Removal,
     missing: Result<Missing<'_>, Kept>,
-) -> anyhow::Result<Change> {
-    let mut change = Change::of(removal);
+    change: &mut Change,
+) -> Result<(), JournalError> {
     match (missing, records) {
         (Err(kept), _) => change.end_with(Status::Skipped, kept),
         (Ok(missing), None) => {
@@ -86,17 +91,16 @@ async fn restore_partition(
             let undone = Removal { segments: missing.segments(), ..removal.clone() };
             let says = format!("{} from {}", count(undone.segments.len(), "segment"), args.directory.display());
             let why = Reason { rule: "restore".into(), says, inputs: Default::default() };
-            records.intend(&change, missing.bytes(), why, json!({ "removal": undone })).await?;
+            records.intend(change, missing.bytes(), why, json!({ "removal": undone })).await?;
             let mut restored = 0;
             let error = missing.execute(&mut restored).err().map(|error| Kept::new("error", error.to_string()));
-            if let Some(reason) = error.or_else(|| missing.blocked().cloned()) {
-                change.end_with(Status::Failed, reason);
-            }
+            change.reason = error.or_else(|| missing.blocked().cloned());
+            change.status = if change.reason.is_some() { Status::Failed } else { Status::Done };
             change.count(&undone.segments[undone.segments.len() - restored..]);
         }
     }
     if let Some(records) = records {
-        records.conclude(&change, Some(0)).await?;
+        records.conclude(change, Some(0)).await?;
     }
-    Ok(change)
+    Ok(())
 }
