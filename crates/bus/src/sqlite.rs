@@ -227,6 +227,10 @@ fn explain_open_error(e: &rusqlite::Error) -> String {
     match e.sqlite_error_code() {
         Some(ErrorCode::NotADatabase) => "the file is not a SQLite database; use another file".to_owned(),
         Some(ErrorCode::DatabaseCorrupt) => format!("the file is damaged ({e}); {RESET_ADVICE}"),
+        // SQLite reports most writes to a full volume as I/O errors.
+        Some(ErrorCode::DiskFull | ErrorCode::SystemIoFailure) => {
+            format!("{e}; check that the file's volume has free space and is writable")
+        }
         _ => format!("{e}; the file and its directory must be readable and writable"),
     }
 }

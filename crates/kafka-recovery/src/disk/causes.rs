@@ -85,7 +85,7 @@ impl Cause {
         match self {
             Self::Retained => "lower retention.ms or retention.bytes of the largest topics, or add space",
             Self::Expired if is_running => "the broker deletes these within log.retention.check.interval.ms",
-            Self::Expired => "start the broker; if the disk is full, run `trimtab disk free` first",
+            Self::Expired => "start the broker, which deletes them; on a full disk, run `trimtab disk free` first",
             Self::FutureTimestamp => "fix the producer's clock, then use kafka-delete-records or retention.bytes",
             Self::StalledCleaner => "read log-cleaner.log and run `kafka-transactions find-hanging`; delete no segment",
             Self::Stray => "move them to another disk; delete one only if its topic is gone or in sync elsewhere",

@@ -64,10 +64,13 @@ pub(super) struct SavedSegment {
 pub(super) enum Damage {
     #[error("{} is missing", .0.display())]
     Missing(PathBuf),
-    #[error("{} has changed since the move", .0.display())]
+    #[error("{} has changed or was replaced since the move", .0.display())]
     Changed(PathBuf),
-    #[error("{} belongs to another segment, partition or broker", .0.display())]
-    Foreign(PathBuf),
+    #[error(
+        "{} belongs to another segment (offset {} of {} on broker {} of cluster {})",
+        .0.display(), .1.base, .1.directory, .1.broker, .1.cluster_id
+    )]
+    Foreign(PathBuf, Box<Origin>),
     #[error("{} cannot be read ({})", .0.display(), .1)]
     Unreadable(PathBuf, #[source] std::io::Error),
 }
@@ -101,7 +104,7 @@ impl SavedSegment {
             return Err(Damage::Changed(path));
         }
         if saved.origin != *origin {
-            return Err(Damage::Foreign(path));
+            return Err(Damage::Foreign(path, Box::new(saved.origin)));
         } else if saved.log.bytes != origin.bytes {
             return Err(Damage::Changed(log));
         }

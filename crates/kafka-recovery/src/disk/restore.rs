@@ -44,14 +44,18 @@ impl Restore {
         let hint = "give the directory that `trimtab apply` printed, which is named after the plan's id";
         let manifest = Manifest::read(path)?
             .ok_or_else(|| Error::setting(path.display().to_string(), format!("it has no {MANIFEST}; {hint}")))?;
-        let broker = Broker::open(&manifest.last_run_ms.keys().cloned().collect::<Vec<_>>(), None, access)?;
+        let too_late = "read the moved records with kafka-dump-log, and produce them again if they are needed";
+        let opened = Broker::open(&manifest.last_run_ms.keys().cloned().collect::<Vec<_>>(), None, access);
+        if matches!(opened, Err(Error::InUse { .. })) {
+            // The advice to stop the broker would cause an outage for nothing.
+            manifest.check_broker_has_not_run(too_late)?;
+        }
+        let broker = opened?;
         if (broker.cluster_id(), broker.node_id()) != (&manifest.cluster_id, &manifest.broker) {
             let why = "the segments were moved from another broker";
             return Err(Error::refused(&broker.dirs[0].path, why, "restore them on that one"));
         }
-        manifest.check_broker_has_not_run(
-            "read the moved records with kafka-dump-log, and produce them again if they are needed",
-        )?;
+        manifest.check_broker_has_not_run(too_late)?;
         Ok(Self { path: path.to_path_buf(), manifest, broker })
     }
 

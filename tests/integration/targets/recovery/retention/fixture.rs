@@ -90,6 +90,13 @@ impl StoppedBroker {
         self.run(APPLY)
     }
 
+    /// Takes the lock of a running broker.
+    pub(super) fn lock(&self) -> fs::File {
+        let lock = fs::File::options().write(true).open(self.dir.join(".lock")).unwrap();
+        rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
+        lock
+    }
+
     pub(super) fn bases(&self, partition: &str) -> Vec<i64> {
         Dir::fixture(&self.dir).partition(partition).bases()
     }

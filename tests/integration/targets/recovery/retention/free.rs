@@ -174,8 +174,7 @@ fn plan_is_applied_exactly_and_within_the_safety_limits() {
     }
     let state = broker.dir.with_file_name("state");
     assert!(broker.run(&format!("{APPLY} --state-dir {}", state.display())).exits(2).err.contains("another"));
-    let lock = fs::File::options().write(true).open(broker.dir.join(".lock")).unwrap();
-    rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
+    let lock = broker.lock();
     assert!(broker.apply().exits(1).err.contains("is in use"));
     drop(lock);
     assert!(content(&broker.dir) == before && !state.exists());

@@ -69,3 +69,16 @@ fn freeing_needs_no_block_no_inode_and_no_lock_file() {
         assert!(broker.dir.join(".lock").exists());
     });
 }
+
+#[test]
+fn full_volume_of_the_state_directory_is_named_as_the_cause() {
+    on_small_disk(|disk| {
+        let (broker, state) = (StoppedBroker::new(&[PLAIN], ALL_EXPIRED), format!("--state-dir {}", disk.display()));
+        let bases = broker.bases(PLAIN);
+        let _ = broker.run(&format!("protect kafka://other --by legal {state}")).exits(0);
+        let _ = broker.plan(&state).exits(0);
+        leave_kib(disk, 0);
+        let refused = broker.run(&format!("{APPLY} {state}")).exits(1);
+        assert!(refused.err.contains("has free space") && broker.bases(PLAIN) == bases, "{refused:?}");
+    });
+}

@@ -59,6 +59,8 @@ fn restore_never_leaves_a_hole_or_follows_a_start() {
 
     set_offset(&broker.dir, "replication-offset-checkpoint", PLAIN, Some(324));
     assert!(broker.run(&first).exits(2).err.contains("has run since"));
+    let _running = broker.lock();
+    assert!(broker.run(&first).exits(2).err.contains("has run since"));
     assert_ne!(broker.bases(PLAIN)[0], 0);
 }
 
@@ -113,6 +115,6 @@ fn segment_of_another_partition_is_not_restored() {
             fs::copy(file.path(), archive.join(PLAIN).join(file.file_name())).unwrap();
         }
     }
-    assert!(broker.run(&restore).exits(4).out.contains("belongs to another"));
+    assert!(broker.run(&restore).exits(4).out.contains(&format!("(offset 0 of {sibling} on broker 1")));
     assert_eq!((broker.bases(PLAIN)[0], broker.bases(sibling)[0]), (bases[1], 0));
 }

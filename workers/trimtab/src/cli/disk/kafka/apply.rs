@@ -213,7 +213,7 @@ fn print_next_steps(context: &Context, plan: &FreePlan, may_start: bool, is_expo
     if let Some(archive) = plan.archive() {
         let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
         println!(
-            "The segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
+            "Moved segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
              bring them back."
         );
     }

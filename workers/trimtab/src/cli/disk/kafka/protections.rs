@@ -144,5 +144,5 @@ impl Holds {
     }
 }
 
-const UNREADABLE: &str = "cannot read the protections, so nothing is removed (if the state directory is on the full disk, \
-                          copy it to another volume, and give that as --state-dir)";
+const UNREADABLE: &str = "cannot read the protections, so nothing is removed (if the state directory's volume is full, \
+                          free some space, or copy the directory to another one and give that as --state-dir)";
