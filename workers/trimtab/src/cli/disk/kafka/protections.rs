@@ -145,4 +145,4 @@ impl Holds {
 }
 
 const UNREADABLE: &str = "cannot read the protections, so nothing is removed (if the state directory's volume is full, \
-                          free some space, or copy the directory to another one and give that as --state-dir)";
+                          free some space, or copy the directory to another volume and give that as --state-dir)";

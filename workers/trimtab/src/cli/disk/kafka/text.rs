@@ -76,7 +76,8 @@ pub(super) fn warn_of_exposure(exposed: &[Exposure]) {
     if exposed.iter().any(|found| found.risk != Risk::Deleted) {
         eprintln!(
             "note: without another broker, make the copy, start this one with log.initial.task.delay.ms=3600000, and \
-             raise the retention within that hour; see \"What the broker still deletes\" in docs/kafka-disk.md"
+             raise the retention within that hour. That does not save compact,delete topics; see \"What the broker \
+             still deletes\" in docs/kafka-disk.md"
         );
     }
 }
