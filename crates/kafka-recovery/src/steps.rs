@@ -241,6 +241,8 @@ impl<'a> Steps<'a> {
         let mode = match (segment.early, segment.verified) {
             (Some(_), _) => CommitMode::Pending,
             (None, true) => CommitMode::Immediate,
+            // One repaired index can hide the fault that makes a later run replace the other.
+            (None, false) if segment.offset_index.is_some() => CommitMode::Pending,
             (None, false) => CommitMode::Flushed,
         };
         let mut files = [

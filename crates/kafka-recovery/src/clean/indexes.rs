@@ -98,6 +98,7 @@ impl Partition<'_> {
         let report = verify_segment(&job, &spool, self.control)?;
         let (repair, warning) = fault.choose_repair(base, &report);
         self.warnings.push(warning);
+        // The time index goes first, because a wrong one loses records. A wrong offset index still fails the next check.
         let files = match repair {
             Some(IndexRepair::Rebuild) => vec![
                 ("timeindex", Data::Image(&report.time_index, &spool)),

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use super::damage::{Dir, cut, flip, poke};
-use super::support::{MARKER, content, differences, fixture, keep_only, recover_dirs};
+use super::failing_writes::{parse_writes, run_failing};
+use super::support::{MARKER, build_preload, content, differences, fixture, keep_only, recover_command, recover_dirs};
 
 const SEGMENT: &str = "lab-plain-0-0/00000000000000000000";
 
@@ -68,5 +69,28 @@ fn damaged_flushed_segment_is_not_cut_and_no_longer_reads_as_1970() {
         let damaged = fs::read(&log).unwrap();
         assert!(recover_dirs(&[&dir], &[]).exits(0).out.contains("Restore the segment from a replica"));
         assert!(fs::read(&log).unwrap() == damaged && length(&times) == 0);
+    }
+}
+
+#[test]
+fn kill_between_the_two_indexes_of_a_segment_resumes_to_the_same_result() {
+    let (top, dir) = fixture();
+    keep_only(&dir, &["lab-plain-0-0"]);
+    cut(&dir.join(SEGMENT).with_extension("timeindex"), 12);
+    // A short offset index is no fault by itself.
+    cut(&dir.join(SEGMENT).with_extension("index"), 8);
+    let preload = build_preload(top.path(), "failing_writes");
+    let run_on_copy = |with: &str, at: u32| {
+        let copy = top.path().join(format!("{with}{at}"));
+        trimtab_tests::kafka::copy(&dir, &copy).unwrap();
+        let index = copy.join(SEGMENT).with_extension("index");
+        (run_failing(recover_command(&[&copy], &[]), &index, &preload, with, at), copy)
+    };
+    let (listed, undisturbed) = run_on_copy("list", 0);
+    for at in [1, parse_writes(&listed.exits(0)).last().unwrap().number] {
+        let (ended, killed) = run_on_copy("kill", at);
+        assert_eq!(ended.code, -1, "{ended:?}");
+        let _ = recover_dirs(&[&killed], &[]).exits(0);
+        assert_eq!(differences(&undisturbed, &killed), Vec::<String>::new(), "{ended:?}");
     }
 }
