@@ -7,6 +7,7 @@ mod protections;
 mod records;
 mod report;
 mod restore;
+mod summary;
 mod text;
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,5 @@
 //! `apply` for a plan of `disk free`: removes exactly the planned segments, if the broker's retention still would.
 
-use anyhow::Context as _;
 use serde_json::json;
 use trimtab_events::internal::count;
 use trimtab_events::{Reason, Status};
@@ -11,10 +10,10 @@ use trimtab_runtime::journal::JournalError;
 use super::plan_file::FreePlan;
 use super::protections::{Holds, Protections};
 use super::records::{Change, LOG, Records};
+use super::summary::Summary;
 use super::{check_state_volume, open_broker, text, usage_unless_busy};
-use crate::cli::apply::report_empty_plan;
 use crate::cli::args::ApplyArgs;
-use crate::cli::table::{printable, size};
+use crate::cli::table::printable;
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
 use crate::error::{LimitExceeded, Usage};
@@ -154,44 +153,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Prints the totals and the data at risk, also after an error, because the operator may start the broker anyway.
     async fn finish(mut self, removed: anyhow::Result<()>) -> anyhow::Result<Exit> {
         // More can have expired or been protected since the plan.
         let refreshed = self.protections.refresh(&mut self.holds).await;
         let exposed = self.broker.find_exposed(self.request(&|topic, partition| self.holds.look_up(topic, partition)));
-        let (ended, planned) = (self.changes.len(), self.plan.selection.removals.len());
-        let [done, skipped, failed] = [Status::Done, Status::Skipped, Status::Failed]
-            .map(|status| self.changes.iter().filter(|change| change.status == status).count());
-        if planned == 0 {
-            report_empty_plan(self.context);
-        } else if !self.context.json() {
-            let freed = size(self.changes.iter().map(|change| change.bytes).sum());
-            println!("\n{done} done, {skipped} skipped, {failed} failed; {freed} freed");
-            println!("{}", text::free_space(self.broker));
-            let may_start = done > 0 && removed.is_ok() && refreshed.is_ok();
-            print_next_steps(self.context, self.plan, may_start, !exposed.is_empty());
-        }
-        text::warn_of_exposure(&exposed);
-        if refreshed.is_err() {
-            eprintln!(
-                "warning: cannot tell what the broker deletes from data whose protection was added during this run"
-            );
-        }
-        let actions = count(planned, "planned action");
-        removed.and(refreshed).with_context(|| {
-            format!(
-                "stopped after {ended} of {actions} (correct the cause, and apply the plan again before the broker \
-                 starts)"
-            )
-        })?;
-        if ended < planned {
-            eprintln!("interrupted: {} of {actions} did not run; apply the plan again to continue", planned - ended);
-        }
-        Ok(match () {
-            () if done == planned => Exit::Done,
-            () if failed == planned => Exit::Failed,
-            () => Exit::Partial,
-        })
+        Summary { changes: self.changes, exposed, removed, refreshed }.report(self.context, self.plan, self.broker)
     }
 
     fn describe(&self, removal: &Removal) -> Reason {
@@ -206,23 +172,5 @@ impl Run<'_> {
         };
         let says = format!("{segments} in {} on broker {}: {why}", path.display(), self.broker.node_id());
         Reason { rule: "retention".into(), says, inputs: Default::default() }
-    }
-}
-
-fn print_next_steps(context: &Context, plan: &FreePlan, may_start: bool, is_exposed: bool) {
-    if let Some(archive) = plan.archive() {
-        let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
-        println!(
-            "Moved segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
-             bring them back."
-        );
-    }
-    if may_start {
-        let lead = if is_exposed { "First save the protected data that the warning names. Then" } else { "Next," };
-        println!(
-            "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all \
-             that it has missed, so compare its size with the leader's first.",
-            text::quoted(&plan.properties)
-        );
     }
 }

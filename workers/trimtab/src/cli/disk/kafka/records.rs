@@ -133,7 +133,7 @@ impl Records<'_> {
         Ok(())
     }
 
-    /// The run, the result and the freed bytes of an intent. `None` if it is for other log dirs.
+    /// The run, the result and the freed bytes of an intent. `None` if it is incomplete or for other log dirs.
     fn examine<'a>(&'a self, intent: &'a Record) -> Option<(Records<'a>, Change, Option<u64>)> {
         let (body, broker) = (IntentView(&intent.body), self.broker);
         let removal = Removal::deserialize(&body.evidence().0["removal"]).ok()?;
@@ -141,7 +141,8 @@ impl Records<'_> {
         if !is_same_broker || !broker.paths().contains(&removal.log_dir) {
             return None;
         }
-        let (run, verdict) = (body.decision().scan().id()?.parse().ok()?, body.decision().verdict());
+        let run = body.decision().scan().id()?.parse().ok()?;
+        let verdict = Some(body.decision().verdict()).filter(|verdict| !verdict.is_empty())?;
         let earlier = Records { journal: self.journal.clone(), broker, run, verdict };
         let mut change = Change { id: intent.id.parse().ok()?, started_ms: intent.at_ms, ..Change::of(&removal) };
         let Some(absent) = removal.count_absent(intent.at_ms) else {

@@ -33,11 +33,11 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
     }
     let (mut bytes, mut incomplete, mut recorded) = (0, Vec::new(), Ok(()));
     for (removal, missing) in partitions {
-        let mut change = Change::of(removal);
-        change.end_with(Status::Skipped, Kept::new("error", "the audit log cannot be written"));
-        if recorded.is_ok() {
-            recorded = restore_partition(&args, records.as_ref(), removal, missing, &mut change).await;
-        }
+        let change;
+        (change, recorded) = match recorded {
+            Ok(()) => restore_partition(&args, records.as_ref(), removal, missing).await,
+            Err(error) => (skip_unaudited(removal), Err(error)),
+        };
         change.print(context.json(), if args.apply { "restored" } else { "would get back" })?;
         bytes += change.bytes;
         if change.reason.is_some() {
@@ -73,14 +73,20 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
     Ok(if incomplete.is_empty() { Exit::Done } else { Exit::Partial })
 }
 
-/// Leaves `change` as it is if the intent cannot be written. A dry run has no `records`.
+fn skip_unaudited(removal: &Removal) -> Change {
+    let mut change = Change::of(removal);
+    change.end_with(Status::Skipped, Kept::new("error", "the audit log cannot be written"));
+    change
+}
+
+/// Returns the change and whether its audit records were written. A dry run has no `records`.
 async fn restore_partition(
     args: &RestoreArgs,
     records: Option<&Records<'_>>,
     removal: &Removal,
     missing: Result<Missing<'_>, Kept>,
-    change: &mut Change,
-) -> Result<(), JournalError> {
+) -> (Change, Result<(), JournalError>) {
+    let mut change = Change::of(removal);
     match (missing, records) {
         (Err(kept), _) => change.end_with(Status::Skipped, kept),
         (Ok(missing), None) => {
@@ -91,7 +97,9 @@ async fn restore_partition(
             let undone = Removal { segments: missing.segments(), ..removal.clone() };
             let says = format!("{} from {}", count(undone.segments.len(), "segment"), args.directory.display());
             let why = Reason { rule: "restore".into(), says, inputs: Default::default() };
-            records.intend(change, missing.bytes(), why, json!({ "removal": undone })).await?;
+            if let Err(error) = records.intend(&change, missing.bytes(), why, json!({ "removal": undone })).await {
+                return (skip_unaudited(removal), Err(error));
+            }
             let mut restored = 0;
             let error = missing.execute(&mut restored).err().map(|error| Kept::new("error", error.to_string()));
             change.reason = error.or_else(|| missing.blocked().cloned());
@@ -99,8 +107,7 @@ async fn restore_partition(
             change.count(&undone.segments[undone.segments.len() - restored..]);
         }
     }
-    if let Some(records) = records {
-        records.conclude(change, Some(0)).await?;
-    }
-    Ok(())
+    let Some(records) = records else { return (change, Ok(())) };
+    let recorded = records.conclude(&change, Some(0)).await.map(drop);
+    (change, recorded)
 }
