@@ -32,9 +32,11 @@ use crate::process::{Process, Spec};
 use crate::pulsar::four_letter_command;
 
 const POM: &str = include_str!("java/hedwig/pom.xml");
-const SOURCES: [(&str, &str); 2] = [
+const SOURCES: [(&str, &str); 4] = [
     ("HedwigDriver.java", include_str!("java/hedwig/HedwigDriver.java")),
     ("NothingFilter.java", include_str!("java/hedwig/NothingFilter.java")),
+    ("PausingFilter.java", include_str!("java/hedwig/PausingFilter.java")),
+    ("StatelessFilter.java", include_str!("java/hedwig/StatelessFilter.java")),
 ];
 
 /// The region's name.

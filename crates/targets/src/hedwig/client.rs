@@ -16,6 +16,7 @@ use futures::FutureExt;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 
@@ -36,6 +37,8 @@ pub(crate) const MAX_REDIRECTS: usize = 3;
 const DRAIN_LIMIT: Duration = Duration::from_millis(20);
 /// After this long without data, all pending frames have been read.
 const DRAIN_IDLE: Duration = Duration::from_millis(1);
+/// The most connections that linger at once. At the default rate, each busy hub has 50.
+const MAX_LINGERING: usize = 256;
 
 const SUBSCRIBE: u64 = 1;
 const CONSUME: u64 = 2;
@@ -217,6 +220,21 @@ impl Connection {
         // Dropping would close it too. A clean shutdown is for TLS, and for hubs that treat a reset as an error.
         let _ = timeout(Duration::from_millis(100), self.stream.shutdown()).await;
     }
+
+    /// Discards input in the background until `deadline`, and then closes. Closes at once if no slot is free.
+    ///
+    /// A hub can write one more message after it confirms CLOSESUBSCRIPTION. If that write fails, the hub silently
+    /// stops delivering to whichever connection has the subscriber by then. Source: `permanentErrorOnSend` in Hedwig's
+    /// `FIFODeliveryManager`.
+    async fn linger(mut self, deadline: Instant, slots: Arc<Semaphore>) {
+        let Ok(slot) = slots.try_acquire_owned() else { return self.close().await };
+        self.received = BytesMut::new();
+        tokio::spawn(async move {
+            let _ = timeout_at(deadline, tokio::io::copy(&mut self.stream, &mut tokio::io::sink())).await;
+            self.close().await;
+            drop(slot);
+        });
+    }
 }
 
 impl HubConnection for Connection {
@@ -243,6 +261,7 @@ impl HubConnection for Connection {
 pub struct HubClient {
     options: HubOptions,
     tls: Option<TlsConnector>,
+    linger_slots: Arc<Semaphore>,
 }
 
 impl HubClient {
@@ -252,7 +271,8 @@ impl HubClient {
     /// If the trusted certificates are invalid.
     pub fn new(options: HubOptions) -> Result<HubClient> {
         let tls = options.tls.as_ref().map(tls::config).transpose()?;
-        Ok(HubClient { tls: tls.map(|config| TlsConnector::from(Arc::new(config))), options })
+        let tls = tls.map(|config| TlsConnector::from(Arc::new(config)));
+        Ok(HubClient { options, tls, linger_slots: Arc::new(Semaphore::new(MAX_LINGERING)) })
     }
 
     /// The connection settings.
@@ -291,6 +311,7 @@ impl HubClient {
                         filter: preferences.and_then(|preferences| preferences.message_filter),
                         since: now,
                         deadline: now + self.options.hold,
+                        linger_slots: self.linger_slots.clone(),
                     });
                 }
                 SubscribeReply::Redirect(next) if redirects == 0 => {
@@ -406,6 +427,7 @@ pub struct Attached {
     filter: Option<String>,
     since: Instant,
     deadline: Instant,
+    linger_slots: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Attached {
@@ -509,7 +531,11 @@ impl Attached {
             }
         }
         let result = timeout_at(self.deadline, self.wait_for_close()).await;
-        self.connection.close().await;
+        match result {
+            Ok(ConsumeResult::Closed) => self.connection.linger(self.deadline, self.linger_slots).await,
+            // The hub may still count this connection as the subscriber.
+            _ => self.connection.close().await,
+        }
         result
             .unwrap_or_else(|_| ConsumeResult::Uncertain("the hub did not answer the close request in time".to_owned()))
     }

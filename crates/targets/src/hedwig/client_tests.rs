@@ -346,6 +346,26 @@ async fn deliveries_are_drained_until_the_close_response() {
     assert_eq!(attach_and_receive(&hub).await.consume_and_close(&to(60)).await, ConsumeResult::Closed);
 }
 
+#[tokio::test(start_paused = true)]
+async fn lingering_is_limited_in_time_and_number() {
+    let slots = Arc::new(Semaphore::new(1));
+    let linger = async || {
+        let (stream, hub) = tokio::io::duplex(16);
+        let connection =
+            Connection { stream: Box::new(stream), received: BytesMut::new(), limit: MAX_FRAME, is_attached: true };
+        connection.linger(Instant::now() + LIMIT, slots.clone()).await;
+        hub
+    };
+    // The second round needs the slot of the first.
+    for _ in 0..2 {
+        let (started, mut first, mut second) = (Instant::now(), linger().await, linger().await);
+        first.write_all(&[0; 1024]).await.unwrap();
+        second.write_all(&[0]).await.unwrap_err();
+        assert_eq!(first.read(&mut [0]).await.unwrap(), 0);
+        assert_eq!(started.elapsed(), LIMIT);
+    }
+}
+
 #[tokio::test]
 async fn announced_addresses_are_mapped() {
     let hub = start_attaching_hub(|_| vec![]).await;

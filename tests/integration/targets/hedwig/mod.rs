@@ -3,6 +3,7 @@
 mod actions;
 mod fixture;
 mod hubs;
+mod late_delivery;
 mod moments;
 mod region;
 mod scenario;

@@ -2,7 +2,7 @@
 //! action sends to ZooKeeper or to a hub counts as a step.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 
 use tokio::runtime::Runtime;
 use trimtab_targets::hedwig::Outcome;
@@ -27,9 +27,9 @@ impl Tripwire {
         *self.armed.lock().unwrap() = Some((at, Box::new(action)));
     }
 
-    /// Removes the callback and returns whether it has run.
-    fn disarm(&self) -> bool {
-        self.armed.lock().unwrap().take().is_none()
+    /// Drops the callback, unless it has started.
+    fn disarm(&self) {
+        *self.armed.lock().unwrap() = None;
     }
 
     fn hook(&self) -> impl Fn(Frame<'_>) -> FrameAction + Send + Sync + 'static {
@@ -94,8 +94,8 @@ async fn run_with_interference(
         client.run(&format!("publish {topic} 110")).unwrap();
     }
     let seen = target.topic(topic).await;
-    let result: Arc<Mutex<Option<Result<String, String>>>> = Arc::default();
-    let (shared_client, client_result, name) = (client.clone(), result.clone(), topic.to_owned());
+    let (sender, result) = mpsc::channel();
+    let (shared_client, name) = (client.clone(), topic.to_owned());
     tripwire.arm(step, move || {
         let command = match interference {
             Interference::ComesOnline => format!("online {name} {name} idle comeback=false mode=attach"),
@@ -103,18 +103,19 @@ async fn run_with_interference(
             Interference::Unsubscribes => format!("unsubscribe {name} idle"),
         };
         let ran = shared_client.lock().unwrap().run(&command);
-        *client_result.lock().unwrap() = Some(ran.map_err(|e| e.to_string()));
+        sender.send(ran.map_err(|e| e.to_string())).unwrap();
     });
     let (outcome, visit) = target.act.execute(&planned_move(&seen, "idle", None), &target.permit).await.unwrap();
-    let triggered = tripwire.disarm();
-    let client_result = result.lock().unwrap().take();
+    tripwire.disarm();
+    // The action can end before the callback, because it retries a delayed read on a new connection.
+    let client_result = result.recv().ok();
     let mut client = client.lock().unwrap();
     let shown = client.show(topic).unwrap();
     let state = shown.subscribers.get("idle").copied();
     let context =
         format!("{interference:?} at {step}: {outcome:?} {visit:?} subscriber: {client_result:?} now: {shown:?}");
     match (&client_result, interference) {
-        (None, _) => assert!(!triggered, "{context}"),
+        (None, _) => assert_eq!(outcome, Outcome::Consumed, "{context}"),
         (Some(Ok(_)), Interference::ComesOnline) => {
             let deliveries =
                 eventually!("deliveries", client.run(&format!("heard {topic}")).unwrap(), |deliveries| !deliveries
@@ -143,7 +144,7 @@ async fn run_with_interference(
             *held += usize::from(busy);
         }
     }
-    triggered
+    client_result.is_some()
 }
 
 pub(crate) fn subscriber_comes_online_at_every_step(rig: &HedwigRig) {

@@ -4,7 +4,7 @@ use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::subtests;
 use trimtab_tests::subtests::run_concurrently;
 
-use super::{actions, hubs, moments, scenario, silence, steps};
+use super::{actions, hubs, late_delivery, moments, scenario, silence, steps};
 
 #[test]
 #[ignore = "needs Hedwig"]
@@ -25,6 +25,7 @@ fn actions_on_a_real_region() {
         steps::subscriber_consumes_at_every_step(&rig),
         steps::subscriber_unsubscribes_at_every_step(&rig),
     ]);
+    late_delivery::subscriber_that_returns_after_a_move_keeps_receiving(&rig);
     // No client stayed attached during a hub's collection, which can make the hub lose a topic.
     assert!(!rig.log_has(Part::Hub1, "Invalid RangeScan") && !rig.log_has(Part::Hub2, "Invalid RangeScan"));
 
