@@ -36,11 +36,11 @@ use tempfile::TempDir;
 
 use self::version::Runtime;
 pub use self::version::Version;
-use crate::cache;
 use crate::http::{self, Reply};
 use crate::java::{CLOCK, JavaClient, Shift, clock_agent};
 use crate::ports::Port;
 use crate::process::Process;
+use crate::{cache, eventually};
 
 pub(crate) const POM: &str = include_str!("java/pulsar/pom.xml");
 const OFFLOADER: (&str, &str) = ("DiskOffloader.java", include_str!("java/pulsar/DiskOffloader.java"));
@@ -438,7 +438,10 @@ impl PulsarRig {
     pub fn rest(&self, method: &str, path: &str, json: Option<&str>) -> Result<Reply> {
         let token = self.secret.as_ref().map(|_| self.token(SUPERUSER)).transpose()?;
         let url = format!("{}/admin/v2/{path}", self.web());
-        http::request(method, &url, token.as_deref(), json)
+        // A broker declines trims for some seconds after ZooKeeper has answered late, as it can on a busy machine.
+        let is_declined = |reply: &Reply| path.ends_with("/trim") && reply.body.contains("Request failed.");
+        let send = || http::request(method, &url, token.as_deref(), json);
+        Ok(eventually!(format!("the broker accepts {path}"), send()?, |reply| !is_declined(reply)))
     }
 
     /// Like [`PulsarRig::rest`], for a request that must succeed. A null body is not sent.

@@ -8,7 +8,7 @@ use trimtab_events::{Candidate, LedgerInfo, Loaded, Position, Seen};
 
 use super::act::ActOptions;
 use super::admin::Admin;
-use super::admin::topics::TopicStats;
+use super::admin::topics::{TopicStats, TrimAnswer};
 use super::expiry::Expiry;
 use super::names::TopicName;
 use super::source::Source;
@@ -23,6 +23,13 @@ const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long repeated trims may fail before the topic is reloaded.
 const RELOAD_AFTER: Duration = Duration::from_secs(1);
+
+/// The pause before a declined trim is repeated. A broker probes ZooKeeper every 2 s by default.
+const DECLINED_PAUSE: Duration = Duration::from_millis(500);
+
+/// A declined trim is repeated only this long after the start of its action, because the topic stays loaded meanwhile,
+/// and a broker can delete it as inactive after 1 minute.
+const DECLINED_LIMIT: Duration = Duration::from_secs(30);
 
 /// What to do while a trim has not freed the planned ledgers.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,11 +62,28 @@ pub(super) struct Visit<'a> {
     /// The latest read of the ledger list.
     pub(super) list: Option<(Seen, Vec<LedgerInfo>)>,
     pub(super) expiry: Option<Expiry>,
+    pub(super) started: Instant,
 }
 
 impl<'a> Visit<'a> {
     pub(super) fn new(permit: &'a Permit) -> Visit<'a> {
-        Visit { permit, load: Load::No, list: None, expiry: None }
+        Visit { permit, load: Load::No, list: None, expiry: None, started: Instant::now() }
+    }
+
+    /// Requests a trim, and repeats it while the broker declines.
+    pub(super) async fn trim(&mut self, admin: &Admin, name: &TopicName) -> Result<()> {
+        loop {
+            let error = match admin.trim(name, self.permit).await {
+                Ok(TrimAnswer::Declined(error)) => error,
+                result => return self.note(result.map(drop)),
+            };
+            // The topic needs its unload even if the next request is withheld.
+            let declined = self.note(Err(error));
+            if self.started.elapsed() > DECLINED_LIMIT {
+                return declined;
+            }
+            tokio::time::sleep(DECLINED_PAUSE).await;
+        }
     }
 
     /// The planned ledgers that the topic still lists.
@@ -130,7 +154,7 @@ pub(super) async fn trim_and_wait(
 ) -> Result<Vec<i64>> {
     let (started, planned) = (Instant::now(), ledgers.iter().copied().collect());
     let (mut wait, mut may_reload) = (times.look_every, retry == Retry::Reload);
-    visit.note(admin.trim(name, visit.permit).await)?;
+    visit.trim(admin, name).await?;
     loop {
         let listed = visit.remaining(source, name, &planned).await?;
         if listed.is_empty() || started.elapsed() + wait > times.settle {
@@ -150,7 +174,7 @@ pub(super) async fn trim_and_wait(
                 }
                 (may_reload, wait) = (false, times.look_every);
             }
-            visit.note(admin.trim(name, visit.permit).await)?;
+            visit.trim(admin, name).await?;
         }
     }
 }

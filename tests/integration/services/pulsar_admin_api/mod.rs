@@ -3,6 +3,7 @@
 mod answers;
 mod binary_address;
 mod commands;
+mod declined;
 mod expiry;
 pub(crate) mod fixture;
 mod identity;

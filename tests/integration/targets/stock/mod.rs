@@ -3,6 +3,7 @@
 mod comparison;
 mod extended;
 pub(crate) mod fixture;
+mod pauses;
 mod scenario;
 pub(crate) mod stale;
 mod twins;

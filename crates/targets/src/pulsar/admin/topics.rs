@@ -7,6 +7,7 @@ use serde::Deserialize;
 use trimtab_events::Position;
 
 use super::Admin;
+use crate::http_error::reason_of;
 use crate::managed_ledger::Hole;
 use crate::outgoing::Checked;
 use crate::pulsar::names::{TopicName, decode, encode, percent};
@@ -120,13 +121,28 @@ pub(crate) struct Chunk {
     pub(crate) total: u32,
 }
 
+/// How a broker that has loaded a topic answers its trim.
+pub(crate) enum TrimAnswer {
+    Done,
+    /// The answer names no cause. A broker declines all trims while its metadata store is slow or disconnected.
+    Declined(TargetError),
+}
+
 impl Admin {
     /// Asks the owner to trim a topic.
-    pub(crate) async fn trim(&self, name: &TopicName, permit: &Permit) -> Result<()> {
-        let path = format!("{}/trim", name.admin_path());
-        self.expect_success(Method::POST, &path, &format!("trimming {}", name.subject()), Checked::change(permit))
-            .await
-            .map(|_| ())
+    pub(crate) async fn trim(&self, name: &TopicName, permit: &Permit) -> Result<TrimAnswer> {
+        let (path, what) = (format!("{}/trim", name.admin_path()), format!("trimming {}", name.subject()));
+        let answer = Box::pin(self.call(Method::POST, &path, &what, Checked::change(permit))).await?;
+        // The web server's text for an exception that the broker has not mapped to a response.
+        if answer.status == StatusCode::INTERNAL_SERVER_ERROR && reason_of(&answer.body) == "Request failed." {
+            let why = format!(
+                "the broker answers {} without a cause; check its log and its connection to the metadata store, then \
+                 plan again",
+                answer.status
+            );
+            return Ok(TrimAnswer::Declined(TargetError::new(Class::Transient, what, why)));
+        }
+        self.check_status(&answer, &what).map(|()| TrimAnswer::Done)
     }
 
     /// Asks the owner to expire a subscription's messages. False if there is nothing to expire, or an expiry is

@@ -261,7 +261,7 @@ impl Subscriptions {
                 let left = trim::trim_and_wait(admin, source, &options.times, topic, ledgers, retry, &mut visit).await;
                 left.map(|left| left.is_empty())
             }
-            (Ok(_), Trim::Whatever) => self.admin.trim(topic, visit.permit).await.map(|()| true),
+            (Ok(_), Trim::Whatever) => visit.trim(&self.admin, topic).await.map(|()| true),
             _ => Ok(true),
         };
         let is_trim_withheld = has_refused(visit.permit);
