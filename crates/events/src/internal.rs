@@ -1,6 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
 pub mod bookies;
+pub mod byte_causes;
 pub mod cause;
 pub mod glob;
 pub mod input;

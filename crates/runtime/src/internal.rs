@@ -27,7 +27,8 @@ pub fn follow_caller(span: &tracing::Span, header: impl Fn(&str) -> Option<Strin
     crate::telemetry::follow(span, &trimtab_events::Trace { parent: header("traceparent"), state });
 }
 
-/// Escapes every control character, so that the text stays on one line.
+/// Escapes every control and direction character, so that the text stays on one line and in order.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    let is_unsafe = |c: char| c.is_control() || crate::terminal::changes_layout(c);
+    text.chars().map(|c| if is_unsafe(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

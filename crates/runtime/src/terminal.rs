@@ -7,9 +7,14 @@ use std::io;
 
 use trimtab_events::secret::redact_urls;
 
-/// Escapes control characters in JSON's notation, so that a JSON document keeps its value.
+/// Whether `c` sets the direction of text, or is a Unicode line or paragraph separator.
+pub(crate) fn changes_layout(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes control and direction characters in JSON's notation, so that a JSON document keeps its value.
 pub fn escape(text: &str) -> Cow<'_, str> {
-    let is_unsafe = |c: char| c.is_control() && c != '\n' && c != '\t';
+    let is_unsafe = |c: char| (c.is_control() && c != '\n' && c != '\t') || changes_layout(c);
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }

@@ -3,6 +3,8 @@
 //! They replace those of the standard library throughout this crate. Line breaks and tabs pass, so
 //! text that must stay on one line also goes through `cli::table::printable`.
 
+pub(crate) mod layout;
+
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
