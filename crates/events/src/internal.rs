@@ -18,6 +18,8 @@ use serde_json::Value;
 use self::record::PublishedRecord;
 pub use crate::disk::condition::{BookieCondition, BookieMode, FullDirectory, Suspension};
 pub use crate::disk::volume::{JournalSavings, Volume};
+pub use crate::names::escapes::{changes_layout, unescape};
+pub use crate::names::filter::NameFilter;
 use crate::{
     Body, Decision, Event, Invalid, LedgerCandidate, Outcome, PlanDocument, PlanItem, PublishedDiskReport, Reason,
     STORAGE, Status, StorageTotals, SubscriberCandidate, TopicState, Verdict,

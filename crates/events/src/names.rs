@@ -3,12 +3,15 @@
 //! [`Naming`] holds what differs between systems. [`Pattern`] parses a name or glob, and [`PatternSet`] finds the
 //! patterns that cover a resource. Rules, protections, exclusions and scopes all use this module.
 
+pub(crate) mod escapes;
+pub(crate) mod filter;
 mod pattern;
 mod set;
 
 pub use pattern::{NameError, Pattern};
 pub use set::PatternSet;
 
+use self::escapes::unescape;
 use crate::split_subscriber;
 
 /// How a system names its resources.
@@ -80,7 +83,7 @@ pub struct Alias {
 
 /// The group of a canonical name: its namespace, region or stream.
 pub fn group_of(subject: &str) -> &str {
-    let (naming, path) = Naming::split(subject.strip_prefix("segment://").unwrap_or(subject));
+    let (naming, path) = Naming::split(subject.strip_prefix(pattern::SEGMENT).unwrap_or(subject));
     if naming == Some(Naming::JetStream) {
         return split_subscriber(path).map_or(path, |(stream, _)| stream);
     }

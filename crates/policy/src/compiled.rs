@@ -1,52 +1,34 @@
 //! Validates rules and compiles their globs.
 
-use globset::{Candidate, GlobBuilder, GlobMatcher, GlobSet, GlobSetBuilder};
-use trimtab_events::internal::glob::check_size;
+use trimtab_events::internal::glob::{GlobIndex, Matcher, check_size};
 
 use crate::config::{PolicyError, Rule};
 
-/// Compiled globs with their source text.
+/// The globs of one setting.
 #[derive(Debug, Clone)]
-pub(crate) struct Globs {
-    /// All globs combined. Most names match none, and one test is faster than one for each glob.
-    any: GlobSet,
-    each: Vec<(String, GlobMatcher)>,
-}
+pub(crate) struct Globs(Vec<Matcher>);
 
 impl Globs {
     pub(crate) fn new(texts: &[String]) -> Result<Globs, PolicyError> {
-        let mut any = GlobSetBuilder::new();
-        let mut each = Vec::new();
-        for text in texts {
+        let compile = |text: &String| {
             check_size(text).map_err(|e| PolicyError(e.to_string()))?;
-            let invalid = |e| PolicyError(format!("glob {text:?} is not valid: {e}"));
-            let glob = GlobBuilder::new(text).literal_separator(true).build().map_err(invalid)?;
-            each.push((text.clone(), glob.compile_matcher()));
-            any.add(glob);
-        }
-        Ok(Globs {
-            any: any.build().map_err(|e| PolicyError(format!("the globs {texts:?} are not valid: {e}")))?,
-            each,
-        })
+            Matcher::new(text, true).map_err(|e| PolicyError(format!("glob {text:?} is not valid: {e}")))
+        };
+        texts.iter().map(compile).collect::<Result<_, _>>().map(Globs)
+    }
+
+    /// Indexes each glob with the position of its list.
+    pub(crate) fn index<'a>(lists: impl Iterator<Item = &'a Globs>) -> GlobIndex {
+        lists.enumerate().flat_map(|(at, list)| list.0.iter().map(move |glob| (glob.clone(), at))).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.each.is_empty()
+        self.0.is_empty()
     }
 
-    /// Whether the glob written as `text` matches any of the names.
-    pub(crate) fn glob_matches(&self, text: &str, names: &[&str]) -> bool {
-        self.each.iter().any(|(own, glob)| own == text && names.iter().any(|name| glob.is_match(name)))
-    }
-
-    /// The first glob that matches any of the names.
-    pub(crate) fn find(&self, names: &[&str]) -> Option<&str> {
-        // Callers pass the name twice for a topic that is not a partition.
-        let new = |(index, name): &(usize, &&str)| !names[..*index].contains(name);
-        let names = names.iter().enumerate().filter(new).map(|(_, name)| Candidate::new(name));
-        let names: Vec<Candidate<'_>> = names.filter(|name| self.any.is_match_candidate(name)).collect();
-        let matches = |(_, glob): &&(String, GlobMatcher)| names.iter().any(|name| glob.is_match_candidate(name));
-        self.each.iter().find(matches).map(|(text, _)| text.as_str())
+    /// The first glob that matches the name.
+    pub(crate) fn find(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|glob| glob.is_match(name)).map(Matcher::text)
     }
 }
 
@@ -54,6 +36,7 @@ impl Globs {
 #[derive(Debug, Clone)]
 pub(crate) struct CompiledRule {
     pub(crate) rule: Rule,
+    /// `**` for a rule without `match`.
     pub(crate) topics: Globs,
     pub(crate) subscriptions: Globs,
 }
@@ -83,14 +66,11 @@ impl CompiledRule {
             let why = "stale_after = 0 would make every subscriber stale; omit it to never treat a subscriber as stale";
             return Err(PolicyError(format!("rule {}: {why}", rule.name)));
         }
+        let everything = ["**".to_owned()];
+        let topics = if rule.topics.is_empty() { &everything } else { rule.topics.as_slice() };
         let globs = |texts| Globs::new(texts).map_err(|e| PolicyError(format!("rule {}: {e}", rule.name)));
-        let (topics, subscriptions) = (globs(&rule.topics)?, globs(&rule.subscriptions)?);
+        let (topics, subscriptions) = (globs(topics)?, globs(&rule.subscriptions)?);
         Ok(CompiledRule { topics, subscriptions, rule })
-    }
-
-    /// Whether the rule matches a topic with any of these names. Ignores the rule's subscription globs.
-    pub(crate) fn matches(&self, target: &str, names: &[&str]) -> bool {
-        self.rule.is_for(target) && (self.topics.is_empty() || self.topics.find(names).is_some())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trimtab_events::internal::glob::GlobIndex;
 use trimtab_events::names::Pattern;
 
 use crate::compiled::Globs;
@@ -72,6 +73,10 @@ pub struct LoadSettings {
 }
 
 impl LoadSettings {
+    pub(crate) fn index_consents(&self) -> GlobIndex {
+        Globs::index(self.consents.iter().map(|consent| &consent.namespaces))
+    }
+
     /// The input of the policy hash, or `None` if nothing is set.
     pub(crate) fn fingerprint(&self) -> Option<String> {
         let mut words: Vec<&str> = self.harmless.iter().map(String::as_str).collect();
@@ -87,7 +92,8 @@ impl LoadSettings {
 impl Policy {
     /// Whether a rule lets brokers load all topics of `tenant/namespace`.
     pub(crate) fn consents_to_load(&self, target: &str, namespace: &str) -> bool {
-        self.load.consents.iter().any(|one| one.rule.is_for(target) && one.namespaces.find(&[namespace]).is_some())
+        let mut candidates = self.consent_globs.candidates(namespace);
+        candidates.any(|(glob, at)| self.load.consents[*at].rule.is_for(target) && glob.is_match(namespace))
     }
 
     /// Whether the operator has declared an unclassified policy field or broker setting harmless.

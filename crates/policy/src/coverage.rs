@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use trimtab_events::names::{Naming, Pattern, PatternSet, partitioned_topic_of};
 use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
 
-use crate::compiled::names_of;
 use crate::keepers::{listed_patterns, stored_patterns};
 use crate::policy::Policy;
 use crate::stored_protections::is_active;
@@ -70,9 +69,10 @@ impl Coverage {
             self.record_set(&policy.protect, subject, candidate, policy);
             self.record_set(&policy.exclusions, subject, candidate, policy);
             self.record_set(&policy.stored.0, subject, candidate, policy);
-            for (pattern, at) in self.record_set(&policy.rule_patterns, subject, candidate, policy) {
-                let (globs, (name, base)) = (&policy.rules[*at].topics, names_of(subject, true));
-                if globs.is_empty() || globs.glob_matches(pattern.text(), &[name, base]) {
+            for (pattern, _) in self.record_set(&policy.rule_patterns, subject, candidate, policy) {
+                if !self.has(Match::Selected, pattern)
+                    && policy.matching_globs(subject, true).any(|(glob, _)| glob.text() == pattern.text())
+                {
                     self.matched.insert(key(Match::Selected, pattern));
                 }
             }

@@ -25,6 +25,7 @@ pub fn with_load_settings(mut policy: Policy, settings: LoadSettings) -> Policy 
     if let Some(fingerprint) = settings.fingerprint() {
         policy.hash = trimtab_events::key_of("policy", &format!("{} {fingerprint}", policy.hash));
     }
+    policy.consent_globs = settings.index_consents().into();
     policy.load = settings.into();
     policy
 }

@@ -32,7 +32,10 @@ impl Policy {
     /// A warning for each rule that an earlier rule hides completely.
     pub(crate) fn shadowed_rules(&self) -> Vec<String> {
         let warning = |(at, CompiledRule { rule, .. }): (usize, &CompiledRule)| {
-            let (name, earlier) = (&rule.name, &self.rules[..at].iter().find(|one| shadows(one, rule))?.rule.name);
+            // A rule that hides this one contains its first glob.
+            let candidates = self.rule_globs.candidates(rule.topics.first().map_or("", String::as_str));
+            let mut above = candidates.map_while(|(_, other)| self.rules[..at].get(*other));
+            let (name, earlier) = (&rule.name, &above.find(|one| shadows(one, rule))?.rule.name);
             Some(format!("rule {name} is unreachable: rule {earlier} always matches first; move {name} above it"))
         };
         self.rules.iter().enumerate().filter_map(warning).collect()
@@ -73,8 +76,7 @@ fn contains_all(outer: &[String], globs: &Globs, inner: &[String]) -> bool {
         // If a glob without classes matches the text of a glob with only `*`, it matches all its expansions.
         let simple = !text.contains("**") && !text.contains(['[', '{']);
         outer.iter().any(|glob| glob == text || is_parent(glob))
-            || (simple
-                && globs.find(&[text]).is_some_and(|glob| !text.contains(['*', '?']) || !glob.contains(['?', '['])))
+            || (simple && globs.find(text).is_some_and(|glob| !text.contains(['*', '?']) || !glob.contains(['?', '['])))
     };
     outer.is_empty() || outer.iter().any(|glob| glob == "**") || (!inner.is_empty() && inner.iter().all(contains))
 }

@@ -6,10 +6,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use trimtab_events::internal::glob::{GlobIndex, Matcher};
 use trimtab_events::names::{Alias, Pattern, PatternSet};
 use trimtab_events::{Decision, LedgerCandidate, Partition, Seen, Verdict, decision_id};
 
-use crate::compiled::{CompiledRule, names_of};
+use crate::compiled::{CompiledRule, Globs, names_of};
 use crate::config::{AgeRule, OrphanRules, PolicyConfig, PolicyError, Rule};
 use crate::consent::LoadSettings;
 use crate::context::Context;
@@ -21,6 +22,8 @@ pub struct Policy {
     config: Arc<PolicyConfig>,
     pub(crate) hash: String,
     pub(crate) rules: Arc<[CompiledRule]>,
+    /// The `match` globs of all rules.
+    pub(crate) rule_globs: Arc<GlobIndex>,
     /// The patterns of all rules, with the index of their rule.
     pub(crate) rule_patterns: Arc<PatternSet<usize>>,
     /// The top-level `protect` list.
@@ -31,6 +34,8 @@ pub struct Policy {
     /// The topics of the topic policies file, sorted.
     pub(crate) listed_topics: Arc<[String]>,
     pub(crate) load: Arc<LoadSettings>,
+    /// The namespace globs of the consents in `load`.
+    pub(crate) consent_globs: Arc<GlobIndex>,
 }
 
 fn index<T>(key: &str, entries: Vec<(Pattern, T)>) -> Result<Arc<PatternSet<T>>, PolicyError> {
@@ -55,6 +60,7 @@ impl Policy {
             patterns.extend(compiled.rule.patterns()?.into_iter().map(|pattern| (pattern, at)));
         }
         Ok(Policy {
+            rule_globs: Arc::new(Globs::index(rules.iter().map(|rule| &rule.topics))),
             rules,
             rule_patterns: index("rules", patterns)?,
             protect: parse_list("protect", &config.protect)?,
@@ -63,6 +69,7 @@ impl Policy {
             aliases: Arc::default(),
             listed_topics: Arc::default(),
             load: Arc::default(),
+            consent_globs: Arc::default(),
             config: Arc::new(config),
             hash: hash.into(),
         })
@@ -93,7 +100,14 @@ impl Policy {
         &self.hash
     }
 
-    /// The indexes of the rules whose globs match the full path.
+    /// The globs that match the full path, in order, with the index of their rule.
+    pub(crate) fn matching_globs(&self, subject: &str, partition: bool) -> impl Iterator<Item = &(Matcher, usize)> {
+        let (name, base) = names_of(subject, partition);
+        let candidates = self.rule_globs.candidates(name);
+        candidates.filter(move |(glob, _)| glob.is_match(name) || (base != name && glob.is_match(base)))
+    }
+
+    /// The indexes of the rules whose globs match the full path, once for each such glob.
     pub(crate) fn select(
         &self,
         target: &str,
@@ -101,11 +115,10 @@ impl Policy {
         partition: bool,
         subscription: Option<&str>,
     ) -> impl Iterator<Item = usize> {
-        let (name, base) = names_of(subject, partition);
-        (0..self.rules.len()).filter(move |at| {
+        self.matching_globs(subject, partition).map(|(_, at)| *at).filter(move |at| {
             let globs = &self.rules[*at].subscriptions;
-            (globs.is_empty() || subscription.is_some_and(|name| globs.find(&[name]).is_some()))
-                && self.rules[*at].matches(target, &[name, base])
+            (globs.is_empty() || subscription.is_some_and(|name| globs.find(name).is_some()))
+                && self.rules[*at].rule.is_for(target)
         })
     }
 
@@ -176,8 +189,8 @@ impl Policy {
 
     /// Whether any rule sets `stale_after` for the subscribers of a topic.
     pub fn judges_subscribers(&self, target: &str, log: &str, partition: bool) -> bool {
-        let (name, base) = names_of(log, partition);
-        self.rules.iter().any(|c| c.rule.stale_after_s.is_some() && c.matches(target, &[name, base]))
+        let mut rules = self.matching_globs(log, partition).map(|(_, at)| &self.rules[*at].rule);
+        rules.any(|rule| rule.stale_after_s.is_some() && rule.is_for(target))
     }
 
     /// A decision that has no effects or reasons yet.

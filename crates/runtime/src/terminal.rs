@@ -5,12 +5,8 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io;
 
+pub(crate) use trimtab_events::internal::changes_layout;
 use trimtab_events::secret::redact_urls;
-
-/// Whether `c` sets the direction of text, or is a Unicode line or paragraph separator.
-pub(crate) fn changes_layout(c: char) -> bool {
-    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Escapes control and direction characters in JSON's notation, so that a JSON document keeps its value.
 pub fn escape(text: &str) -> Cow<'_, str> {

@@ -97,5 +97,5 @@ fn new_worker_crate_may_not_depend_on_a_target_or_another_worker() {
 #[test]
 fn policy_uses_nothing_that_could_do_io() {
     let policy = &Workspace::load().dependencies["trimtab-policy"];
-    assert_eq!(policy.iter().map(String::as_str).collect::<Vec<_>>(), ["globset", "serde", "trimtab-events"]);
+    assert_eq!(policy.iter().map(String::as_str).collect::<Vec<_>>(), ["serde", "trimtab-events"]);
 }

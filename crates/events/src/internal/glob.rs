@@ -1,6 +1,12 @@
-//! Refuses the globs on which `globset` would panic or overflow the stack.
+//! Matches globs, and refuses those on which `globset` would panic or overflow the stack.
+
+mod index;
+mod matcher;
 
 use globset::{GlobBuilder, GlobSet};
+
+pub use self::index::GlobIndex;
+pub use self::matcher::Matcher;
 
 const MAX_BYTES: usize = 64 * 1024;
 const MAX_DEPTH: usize = 32;
@@ -11,6 +17,11 @@ const ALWAYS_FITS: usize = 1024;
 #[derive(Debug, thiserror::Error)]
 #[error("a glob is too large or complex (at most 64 KiB and {MAX_DEPTH} nested braces); split it into several")]
 pub struct GlobTooLarge;
+
+/// The glob that matches only this name.
+pub fn escape(name: &str) -> String {
+    name.chars().flat_map(|c| "*?[]{},\\".contains(c).then_some('\\').into_iter().chain([c])).collect()
+}
 
 /// Call this before compiling a glob. It does not check the syntax.
 pub fn check_size(text: &str) -> Result<(), GlobTooLarge> {

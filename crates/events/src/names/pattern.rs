@@ -1,13 +1,14 @@
 //! Parses one resource name or glob.
 
-use globset::{Glob, GlobBuilder, GlobMatcher};
 use percent_encoding::percent_decode_str;
 
-use super::Naming;
-use crate::internal::glob::check_size;
+use super::{Naming, unescape};
+use crate::internal::glob::{Matcher, check_size, escape};
 
 const GLOB_SYNTAX: [char; 8] = ['*', '?', '[', ']', '{', '}', ',', '\\'];
 const SUBSCRIPTION_KEYS: [&str; 3] = ["?subscription=", "?consumer=", "?subscriber="];
+/// The scheme of a part of a scalable Pulsar topic. Such a name stands for its topic.
+pub(super) const SEGMENT: &str = "segment://";
 const LEDGER: &str = "ledger/";
 const EXAMPLES: &str = "acme/orders, persistent://acme/orders/paid?subscription=billing, 'jetstream://$G/ORDERS', \
                         hedwig://region/topic, kafka://topic or ledger/42";
@@ -20,7 +21,7 @@ pub struct NameError {
 }
 
 impl NameError {
-    fn new(text: &str, cause: impl ToString) -> NameError {
+    pub(super) fn new(text: &str, cause: impl ToString) -> NameError {
         NameError { text: text.to_owned(), cause: cause.to_string() }
     }
 }
@@ -45,8 +46,8 @@ pub struct Pattern {
     text: String,
     naming: Option<Naming>,
     path: String,
-    pub(super) glob: Option<Glob>,
-    subscription: Option<(String, Option<GlobMatcher>)>,
+    pub(super) glob: Option<Matcher>,
+    subscription: Option<(String, Option<Matcher>)>,
 }
 
 impl Pattern {
@@ -55,18 +56,8 @@ impl Pattern {
     /// # Errors
     /// If the scheme is unknown, a segment is empty or the glob is invalid.
     pub fn parse(text: &str) -> Result<Pattern, NameError> {
-        check_size(text).map_err(|e| NameError::new(&format!("{text:.40}…"), e))?;
-        let pattern = Pattern::parse_lenient(text);
+        let pattern = Pattern::parse_printed(text)?;
         let path = pattern.path.as_str();
-        if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
-            return Err(NameError::new(text, "the scheme is unknown"));
-        }
-        if Naming::ALL.iter().any(|naming| path.starts_with(naming.scheme().trim_end_matches('/'))) {
-            return Err(NameError::new(text, "the scheme must end in ://"));
-        }
-        if path.split('/').take(3).any(str::is_empty) {
-            return Err(NameError::new(text, "a segment is empty (in a shell, put names with $ in single quotes)"));
-        }
         if !path.contains('{')
             && path.split_once(',').is_some_and(|(one, rest)| !one.contains('/') || rest.contains('/'))
         {
@@ -83,7 +74,28 @@ impl Pattern {
         }
         // A full name copied from a plan is valid even if it is not a valid glob.
         if pattern.naming.is_none() {
-            Glob::new(path).map_err(|e| NameError::new(text, format!("invalid glob ({})", e.kind())))?;
+            Matcher::new(path, true).map_err(|e| {
+                let exact = text.replacen(path, &escape(path), 1);
+                NameError::new(text, format!("invalid glob ({}); for exactly this name, use '{exact}'", e.kind()))
+            })?;
+        }
+        Ok(pattern)
+    }
+
+    /// Refuses only what no printed name looks like. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub fn parse_printed(text: &str) -> Result<Pattern, NameError> {
+        check_size(text).map_err(|e| NameError::new(&format!("{text:.40}…"), e))?;
+        let pattern = Pattern::parse_lenient(text);
+        let path = pattern.path.as_str();
+        if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
+            return Err(NameError::new(text, "the scheme is unknown"));
+        }
+        if Naming::ALL.iter().any(|naming| path.starts_with(naming.scheme().trim_end_matches('/'))) {
+            return Err(NameError::new(text, "the scheme must end in ://"));
+        }
+        if path.split('/').take(3).any(str::is_empty) {
+            return Err(NameError::new(text, "a segment is empty (in a shell, put names with $ in single quotes)"));
         }
         Ok(pattern)
     }
@@ -96,7 +108,10 @@ impl Pattern {
         let pattern = Pattern::parse(text)?;
         let path = pattern.path.as_str();
         if path.rsplit_once('?').is_some_and(|(_, query)| query.contains('=')) {
-            return Err(NameError::new(text, "the parameter must be subscription, consumer or subscriber"));
+            return Err(NameError::new(
+                text,
+                "the parameter must be subscription, consumer or subscriber (use ? for an = within a name)",
+            ));
         }
         if pattern.naming.is_none() && path.starts_with(LEDGER) && pattern.glob.is_none() && !pattern.names_ledgers() {
             return Err(NameError::new(text, "a ledger ID is a number (for a tenant called ledger, add the scheme)"));
@@ -115,10 +130,13 @@ impl Pattern {
 
     /// Parses without validation, for names that are already stored. A malformed name matches only itself.
     pub fn parse_lenient(text: &str) -> Pattern {
-        let (naming, rest) = Naming::split(text.trim());
+        let (mut naming, rest) = Naming::split(text.trim());
         let query = SUBSCRIPTION_KEYS.iter().find_map(|key| rest.rsplit_once(key));
         let (path, mut subscription) = query.map_or((rest, None), |(path, name)| (path, Some(name)));
         let mut path = path.trim_end_matches('/').trim_end_matches("/**");
+        if let Some((topic, _)) = path.strip_prefix(SEGMENT).and_then(|segment| segment.rsplit_once('/')) {
+            (naming, path) = (Some(Naming::Pulsar), topic);
+        }
         if naming == Some(Naming::JetStream)
             && subscription.is_none()
             && path.matches('/').count() == 2
@@ -140,7 +158,7 @@ impl Pattern {
     #[must_use]
     pub fn with_subscription(self, name: &str) -> Pattern {
         // A stored protection that cannot be compiled keeps every subscription. Rules and new names are refused earlier.
-        let glob = compile(if check_size(name).is_ok() { name } else { "*" }, false).map(|glob| glob.compile_matcher());
+        let glob = compile(if check_size(name).is_ok() { name } else { "*" }, false);
         Pattern { subscription: Some((name.to_owned(), glob)), ..self }
     }
 
@@ -171,6 +189,7 @@ impl Pattern {
             name == wanted
                 || decode(name) == decode(wanted)
                 || name == decode(wanted)
+                || unescape(name) == unescape(wanted)
                 || glob.as_ref().is_some_and(|glob| glob.is_match(name))
         })
     }
@@ -188,7 +207,7 @@ impl Pattern {
         self.subscription.is_none()
             && topic.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c) || is_syntax(c))
             && partition.chars().all(|c| c.is_ascii_digit() || is_syntax(c))
-            && Glob::new(&self.path).is_ok()
+            && Matcher::new(&self.path, true).is_ok()
     }
 
     /// Whether two patterns are spellings of the same name.
@@ -216,12 +235,15 @@ impl Pattern {
             paths.extend(parents.map(|parent| format!("{parent}/{}", self.path)));
         }
         paths.dedup();
+        if self.text.contains('\\') {
+            paths.extend(Vec::from_iter(paths.iter().map(|path| unescape(path).into_owned())));
+        }
         paths
     }
 }
 
-fn compile(text: &str, has_segments: bool) -> Option<Glob> {
-    text.contains(GLOB_SYNTAX).then(|| GlobBuilder::new(text).literal_separator(has_segments).build().ok())?
+fn compile(text: &str, has_segments: bool) -> Option<Matcher> {
+    text.contains(GLOB_SYNTAX).then(|| Matcher::new(text, has_segments).ok())?
 }
 
 pub(super) fn decode(text: &str) -> std::borrow::Cow<'_, str> {

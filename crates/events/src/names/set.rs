@@ -2,26 +2,23 @@
 
 use std::collections::HashMap;
 
-use globset::{Candidate, GlobSet, GlobSetBuilder};
-
 use super::pattern::decode;
-use super::{Alias, Naming, Pattern, partitioned_topic_of};
+use super::{Alias, Naming, Pattern, partitioned_topic_of, unescape};
+use crate::internal::glob::GlobIndex;
 
-/// Patterns with a value each, indexed so that a lookup does not slow down with the number of literal names.
+/// Patterns with a value each, indexed so that a lookup does not slow down with their number.
 #[derive(Debug, Clone)]
 pub struct PatternSet<T> {
     entries: Vec<(Pattern, T)>,
     literals: HashMap<String, Vec<usize>>,
-    globs: GlobSet,
-    /// The entry of each glob in `globs`.
-    glob_entries: Vec<usize>,
+    globs: GlobIndex,
     names_ledgers: bool,
 }
 
 impl<T> Default for PatternSet<T> {
     fn default() -> Self {
-        let (entries, literals, glob_entries) = Default::default();
-        PatternSet { entries, literals, globs: GlobSet::empty(), glob_entries, names_ledgers: false }
+        let (entries, literals, globs) = Default::default();
+        PatternSet { entries, literals, globs, names_ledgers: false }
     }
 }
 
@@ -32,18 +29,18 @@ impl<T> PatternSet<T> {
     /// If the globs are too large to compile.
     pub fn new(entries: Vec<(Pattern, T)>) -> Result<PatternSet<T>, globset::Error> {
         let mut set = PatternSet { entries, ..PatternSet::default() };
-        let mut globs = GlobSetBuilder::new();
+        let mut globs = Vec::new();
         for (index, (pattern, _)) in set.entries.iter().enumerate() {
             set.names_ledgers |= pattern.names_ledgers();
             for literal in pattern.literals() {
                 set.literals.entry(literal).or_default().push(index);
             }
             if let Some(glob) = &pattern.glob {
-                globs.add(glob.clone());
-                set.glob_entries.push(index);
+                glob.check_compiles()?;
+                globs.push((glob.clone(), index));
             }
         }
-        set.globs = globs.build()?;
+        set.globs = globs.into_iter().collect();
         Ok(set)
     }
 
@@ -70,7 +67,17 @@ impl<T> PatternSet<T> {
         if path.contains('%') {
             self.collect(&decode(path), &mut found);
         }
+        if path.contains('\\') {
+            self.collect(&unescape(path), &mut found);
+        }
         if let Some((top, rest)) = path.split_once('/') {
+            // The systems' own tools print a stream without its account, and a partition as its directory.
+            let short_names = match naming {
+                Some(Naming::JetStream) => vec![rest.into(), decode(rest)],
+                Some(Naming::Kafka) => vec![format!("{top}-{rest}").into()],
+                _ => Vec::new(),
+            };
+            found.extend(short_names.iter().filter_map(|name| self.literals.get(&**name)).flatten());
             for alias in aliases.iter().filter(|alias| alias.canonical == top) {
                 self.collect(&format!("{}/{rest}", alias.name), &mut found);
             }
@@ -82,13 +89,11 @@ impl<T> PatternSet<T> {
     }
 
     fn collect(&self, path: &str, found: &mut Vec<usize>) {
+        let globs = Vec::from_iter(self.globs.candidates(path));
         let parents = path.match_indices('/').map(|(end, _)| &path[..end]);
         for name in parents.chain(partitioned_topic_of(path)).chain([path]) {
             found.extend(self.literals.get(name).into_iter().flatten());
-            let name = Candidate::new(name);
-            if self.globs.is_match_candidate(&name) {
-                found.extend(self.globs.matches_candidate(&name).into_iter().map(|glob| self.glob_entries[glob]));
-            }
+            found.extend(globs.iter().filter(|(glob, _)| glob.is_match(name)).map(|(_, entry)| entry));
         }
     }
 }
@@ -116,6 +121,7 @@ mod tests {
             ("persistent://acme/a/t[", "persistent://acme/a/t[", "persistent://acme/a/t"),
             ("paid", "persistent://public/default/paid", "persistent://acme/a/paid"),
             ("ORDERS", "jetstream://$G/ORDERS", "jetstream://$G/ORDERS2"),
+            ("ORDERS", "jetstream://AKEY/ORDERS", "jetstream://AKEY/ORDERS2"),
             ("$G/ORDERS/**", "jetstream://$G/ORDERS", "jetstream://$G/EVENTS"),
             ("jetstream://ORDERS", "jetstream://$G/ORDERS", "persistent://public/default/ORDERS"),
             ("$G/A#B", "jetstream://$G/A%23B", "jetstream://$G/A"),
