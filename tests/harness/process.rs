@@ -226,7 +226,7 @@ fn command(spec: &Spec) -> Command {
         command.arg("-c").arg(format!(r#"echo "${TIMER_SLACK}" >/proc/self/timerslack_ns; exec "$0" "$@""#));
         command.arg(&spec.program);
     }
-    command.args(&spec.args).envs(spec.env.iter().map(|(k, v)| (k, v))).current_dir(&spec.folder);
+    command.args(&spec.args).env_remove("COLUMNS").envs(spec.env.iter().map(|(k, v)| (k, v))).current_dir(&spec.folder);
     command
 }
 

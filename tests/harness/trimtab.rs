@@ -130,6 +130,9 @@ pub fn spawn_command(mut command: Command) -> Running {
     if command.get_envs().all(|(name, _)| name != TIMEOUT_FACTOR.0) {
         command.env(TIMEOUT_FACTOR.0, TIMEOUT_FACTOR.1);
     }
+    if command.get_envs().all(|(name, _)| name != "COLUMNS") {
+        command.env_remove("COLUMNS");
+    }
     command.env("NO_COLOR", "1").stdout(Stdio::piped()).stderr(Stdio::piped());
     Running { child: command.spawn().expect("starting trimtab") }
 }

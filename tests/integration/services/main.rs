@@ -25,5 +25,6 @@ mod pulsar_metadata;
 mod reports;
 mod status;
 mod targets;
+mod terminal;
 mod unattended;
 mod workers;

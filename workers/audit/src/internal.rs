@@ -31,6 +31,8 @@ pub struct Action {
     pub released: Option<Released>,
     /// `None` if it is unknown.
     pub bytes: Option<i64>,
+    /// The size in the intent, if these logs have it.
+    pub intended_bytes: Option<i64>,
     /// The reason with the storage totals, if the outcome has it.
     pub storage: Option<Reason>,
     pub trace_id: String,
@@ -40,9 +42,19 @@ pub struct Action {
 
 /// The actions whose subject contains `text`, in the order in which they started.
 pub fn list_actions(files: &[PathBuf], text: &str) -> Result<Vec<Action>, JournalError> {
+    list_actions_inspecting(files, text, |_| {})
+}
+
+/// [`list_actions`] that also passes every record to `inspect`, which saves a second read of the logs.
+pub fn list_actions_inspecting(
+    files: &[PathBuf],
+    text: &str,
+    mut inspect: impl FnMut(&Record),
+) -> Result<Vec<Action>, JournalError> {
     let (mut by_id, mut moves) = (BTreeMap::new(), Moves::default());
     for file in files {
         journal::read(file, |record| {
+            inspect(&record);
             // A move can depend on others, whose subjects do not contain `text`.
             moves.add(&record);
             let scan = match AuditEvent::of(&record) {
@@ -90,6 +102,7 @@ impl Action {
             }
             AuditEvent::Intent(intent) if self.status.is_empty() => {
                 (self.verdict, self.status) = (intent.decision().verdict().into(), IN_PROGRESS.into());
+                self.intended_bytes = intent.decision().bytes();
             }
             _ => {}
         }

@@ -135,6 +135,13 @@ impl Found {
         scans.iter().filter_map(|id| self.causes.get(id)).flatten().filter_map(describe).collect()
     }
 
+    /// The approval of an action's plan. Of several, the last one before the outcome.
+    pub fn plan_approval_of(&self, outcome: &Record) -> Option<&Record> {
+        let causes = self.causes.get(AuditEvent::of(outcome).scan()?)?;
+        let approvals = || causes.iter().filter(|record| record.kind == RecordKind::Approve);
+        approvals().rfind(|record| record.at_ms <= outcome.at_ms).or_else(|| approvals().next())
+    }
+
     /// Describes who approved an action. A signed outcome that names the approver overrides all other records.
     pub fn approvers_of(&self, outcome: &Record) -> BTreeSet<String> {
         if let Some([by, scan]) = approval_of(outcome) {

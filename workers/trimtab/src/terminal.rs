@@ -1,20 +1,31 @@
-//! Print macros that escape control characters.
+//! Print macros that escape control characters. Messages on standard error are also wrapped at its width.
 //!
 //! They replace those of the standard library throughout this crate. Line breaks and tabs pass, so
 //! text that must stay on one line also goes through `cli::table::printable`.
 
 pub(crate) mod layout;
+pub(crate) mod table;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use indicatif::{MultiProgress, ProgressBar};
 use parking_lot::Mutex;
+use trimtab_runtime::terminal::{escape, sanitize};
+
+use self::layout::Width;
 
 macro_rules! println {
     () => { $crate::terminal::write_stdout("\n") };
     ($($arg:tt)*) => { $crate::terminal::write_stdout(&(format!($($arg)*) + "\n")) };
+}
+
+/// `println!` for sentences. Never use it for JSON.
+macro_rules! print_wrapped {
+    ($($arg:tt)*) => { println!("{}", $crate::terminal::layout::Width::of_stdout().fill(&format!($($arg)*))) };
 }
 
 macro_rules! print {
@@ -23,7 +34,7 @@ macro_rules! print {
 
 macro_rules! eprintln {
     () => { ::std::eprintln!() };
-    ($($arg:tt)*) => { ::std::eprintln!("{}", trimtab_runtime::terminal::sanitize(&format!($($arg)*))) };
+    ($($arg:tt)*) => { $crate::terminal::write_message(&format!($($arg)*)) };
 }
 
 macro_rules! eprint {
@@ -33,8 +44,26 @@ macro_rules! eprint {
 /// Discards the text if the reader has gone, as in `trimtab plan | head -1`, so that a running action still finishes.
 /// Any other write error panics, as it does in the standard macros.
 pub(crate) fn write_stdout(text: &str) {
-    if let Err(e) = io::stdout().write_all(trimtab_runtime::terminal::escape(text).as_bytes()) {
+    if let Err(e) = above_progress(|| io::stdout().write_all(escape(text).as_bytes())) {
         assert!(e.kind() == ErrorKind::BrokenPipe, "cannot write to standard output: {e}");
+    }
+}
+
+pub(crate) fn write_message(text: &str) {
+    above_progress(|| std::eprintln!("{}", Width::of_stderr().fill(&sanitize(text))));
+}
+
+static PROGRESS: OnceLock<MultiProgress> = OnceLock::new();
+
+/// Keeps a progress line below the others, and below all that these macros print.
+pub(crate) fn add_progress(line: ProgressBar) -> ProgressBar {
+    PROGRESS.get_or_init(MultiProgress::new).add(line)
+}
+
+fn above_progress<T>(write: impl FnOnce() -> T) -> T {
+    match PROGRESS.get() {
+        Some(lines) => lines.suspend(write),
+        None => write(),
     }
 }
 

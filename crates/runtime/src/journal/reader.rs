@@ -8,7 +8,7 @@ use trimtab_events::internal::input::BYTE_ORDER_MARK;
 
 use super::line::{hash, hex, parse_line};
 use super::segments::{self, ChainPosition, DIRECTORY_EXTENSION, Location, Segment};
-use super::{JournalError, Record};
+use super::{Journal, JournalError, Record};
 
 /// Far above any record. It bounds the memory that a file of another kind takes.
 const MAX_LINE_MIB: u64 = 256;
@@ -229,6 +229,25 @@ pub(super) fn read_verified(path: &Path, position: RecordPosition) -> Result<Opt
     match parse_line(&line) {
         Ok((record, stored, covered)) if hash(&previous, covered) == stored => Ok(Some(record)),
         _ => Err(JournalError::new(path, "is damaged", format!("the record at byte {} was changed", position.at))),
+    }
+}
+
+impl Journal {
+    /// Reads the records of the active segment that contain `text`. It verifies nothing, so use them only for display.
+    /// Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub fn search_active_segment(&self, text: &str, mut each: impl FnMut(Record)) -> Result<(), JournalError> {
+        let unreadable = |e| JournalError::unreadable(self.path(), e);
+        let (mut file, mut line) = (BufReader::new(std::fs::File::open(self.path()).map_err(unreadable)?), Vec::new());
+        while file.read_until(b'\n', &mut line).map_err(unreadable)? > 0 {
+            if String::from_utf8_lossy(&line).contains(text)
+                && let Ok((record, ..)) = parse_line(line.trim_ascii_end())
+            {
+                each(record);
+            }
+            line.clear();
+        }
+        Ok(())
     }
 }
 

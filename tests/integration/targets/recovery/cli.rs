@@ -172,7 +172,7 @@ fn a_failure_names_every_segment_and_exits_with_1() {
     let ended = recover(&dir, &[]).exits(1);
     assert!(ended.out.starts_with("DIR: failed, no clean-shutdown marker\n"), "{}", ended.out);
     assert!(ended.out.ends_with("log recovery failed (TIME)"), "{}", ended.out);
-    assert!(ended.err.starts_with("log recovery failed:\n"), "{}", ended.err);
+    assert!(ended.err.starts_with("errors:\n"), "{}", ended.err);
     for folder in ["lab-plain-0-0", "lab-gzip-1-1"] {
         assert!(
             ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")),
@@ -229,9 +229,7 @@ fn refusal_names_the_next_step_and_exits_with_4() {
         ended.out,
         "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)"
     );
-    assert!(ended.err.starts_with(
-        "log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: "
-    ));
+    assert!(ended.err.starts_with("errors:\n  refused DIR/recovery-point-offset-checkpoint: "));
     assert!(ended.err.contains("--repair-checkpoints"), "{}", ended.err);
     let ended = recover(&dir, &["--repair-checkpoints"]).exits(0);
     assert!(ended.out.contains("  recovery-point-offset-checkpoint is unreadable ("), "{}", ended.out);

@@ -150,7 +150,7 @@ fn a_cut_without_a_place_for_its_data_is_not_made_and_not_counted() {
     for flag in ["--check", "--threads=2"] {
         let ended = recover_dirs(&[&dir], &["--cut-dir", file.to_str().unwrap(), flag]).exits(4);
         assert!(
-            ended.out.contains(if flag == "--check" { " 0 B would be cut" } else { " 0 B cut" })
+            ended.out.contains(if flag == "--check" { " total to cut unknown" } else { " 0 B cut" })
                 && ended.out.contains("the cut was not made"),
             "{}",
             ended.out

@@ -30,6 +30,7 @@ mod tools;
 // The layout of the help.
 mod examples;
 mod heading;
+pub(super) mod help;
 mod hidden;
 
 use std::path::PathBuf;
@@ -50,6 +51,7 @@ pub(crate) use disk_compact::{CompactArgs, PassArgs};
 pub(crate) use disk_kafka::{BrokerFiles, FreeArgs, RestoreArgs, TopicLimit};
 pub(crate) use disk_rescue::RescueArgs;
 pub(crate) use global::{Global, Output};
+pub(super) use hidden::ignored_flags;
 pub(crate) use limits::CapArgs;
 #[cfg(feature = "nats")]
 pub(crate) use nats::NatsCommand;

@@ -49,7 +49,7 @@ fn unknown_id(id: Uuid) -> anyhow::Error {
 async fn confirm_scan(process: &Process, journal: &Journal, scan: Uuid, by: &str) -> anyhow::Result<Exit> {
     let gate = process.scans.gate(scan).await?.ok_or_else(|| unknown_id(scan))?;
     if gate.stopped.is_none() {
-        println!("Scan {scan} was not stopped, so its actions need no confirmation.");
+        print_wrapped!("Scan {scan} was not stopped, so its actions need no confirmation.");
         return Ok(Exit::Done);
     }
     let confirmation = Confirmation::prepare(&process.scans, &gate).await?;
@@ -58,21 +58,24 @@ async fn confirm_scan(process: &Process, journal: &Journal, scan: Uuid, by: &str
     let listed = confirmation.list.as_ref().map(|(_, actions)| actions.len() as u64);
     let review = confirmation.list.and_then(|(record, _)| record.review);
     let actions = count(listed.unwrap_or(gate.proposed.acts), "action");
-    println!("Confirmed: {actions} of scan {scan} may be executed.");
+    print_wrapped!("Confirmed: {actions} of scan {scan} may be executed.");
     if let Some(StopCause::Shrink { to, .. }) = review.as_ref().map(|review| review.cause) {
-        println!("max_shrink now compares later scans with the new count, {to}.");
+        print_wrapped!("max_shrink now compares later scans with the new count, {to}.");
     }
     if let Some(unlisted @ 1..) = review.as_ref().map(|review| review.unlisted) {
-        println!("Not covered: {}, which a later scan will list.", count(unlisted, "further action"));
+        print_wrapped!("Not covered: {}, which a later scan will list.", count(unlisted, "further action"));
     }
     let Some(target) = confirmation.target else { return Ok(Exit::Done) };
     let obstacles = obstacles::find_obstacles(process, &target).await;
     if !obstacles.is_empty() {
-        eprintln!("The approval is stored, but its actions cannot run yet:\n  - {}", obstacles.join("\n  - "));
+        eprintln!(
+            "The approval is stored, but its actions cannot run yet:\n  - {}",
+            Vec::from_iter(obstacles.iter().map(|one| printable(one))).join("\n  - ")
+        );
         return Ok(Exit::Partial);
     }
     if review.is_some() {
-        println!(
+        print_wrapped!(
             "A new scan runs those that are still due and not protected; `trimtab audit list` shows the outcomes."
         );
     }
@@ -88,13 +91,13 @@ async fn resume_target(stops: Stops<'_>, journal: &Journal, id: Uuid, by: &str) 
     }
     stops.confirm(&reviewed).await?;
     for stop in &reviewed {
-        println!("Confirmed for {}: {}.", printable(&stop.subject), printable(&stop.found));
+        print_wrapped!("Confirmed for {}: {}.", printable(&stop.subject), printable(&stop.found));
     }
     if let Some(later) = stops.latest(target).await? {
         eprintln!("{}", printable(&later.to_string()));
         return Ok(Exit::Stopped);
     }
-    println!(
+    print_wrapped!(
         "Actions on target {} may start again. Apply the plan again, or wait for the next scan.",
         printable(target)
     );

@@ -8,6 +8,7 @@ use trimtab_runtime::clock::timestamp;
 use super::args::{DeadArgs, DeadCommand, use_context_as_bus};
 use super::{Context, Exit, table};
 use crate::error::{Usage, describe_error};
+use crate::terminal::layout::Width;
 use crate::wiring;
 
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {
@@ -90,7 +91,7 @@ fn print_letters(letters: &[DeadLetter]) {
         let subject = Event::from_bytes(event.as_bytes()).map_or_else(|_| "(invalid event)".to_owned(), |e| e.subject);
         rows.add_row([
             id.clone(),
-            timestamp(*at_ms).to_string(),
+            format!("{:.0}", timestamp(*at_ms)),
             role.clone(),
             tries.to_string(),
             subject,
@@ -102,7 +103,8 @@ fn print_letters(letters: &[DeadLetter]) {
 
 fn print_letter(letter: &DeadLetter) {
     let DeadLetter { id, role, why, tries, at_ms, event } = letter;
-    println!("id        {id}\ntime      {}\nrole      {role}\nattempts  {tries}\nreason    {why}\n", timestamp(*at_ms));
+    let (role, reason) = (table::printable(role), Width::of_stdout().wrap("reason    ", &table::printable(why)));
+    println!("id        {id}\ntime      {}\nrole      {role}\nattempts  {tries}\n{reason}\n", timestamp(*at_ms));
     let pretty =
         serde_json::from_str::<serde_json::Value>(event).and_then(|event| serde_json::to_string_pretty(&event));
     // A payload that is not JSON is printed as stored.

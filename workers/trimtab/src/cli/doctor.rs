@@ -18,9 +18,11 @@ use trimtab_targets::pulsar::auth::Secret;
 use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
+use super::table::printable;
 use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode, show_bytes};
 use crate::error::describe_error;
+use crate::terminal::layout::Width;
 use crate::wiring::systems::target_for;
 
 /// Less free space than this in the state directory causes a warning.
@@ -84,16 +86,21 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
         }
         return Ok(());
     }
-    writeln!(out, "{}", section.name)?;
+    let width = Width::of_stdout();
+    // Credentials are masked before their URL can be wrapped.
+    let wrap = |prefix: &str, text: &str| width.wrap(prefix, &printable(&terminal::sanitize(text)));
+    let mut last_advice = None;
+    writeln!(out, "{}", wrap("", &section.name))?;
     for found in &section.found {
         let label = match found.grade {
             Grade::Good => "[ok]",
             Grade::Doubtful => "[warn]",
             Grade::Bad => "[BAD]",
         };
-        writeln!(out, "  {label:<6} {}: {}", check_label(&found.what), found.says)?;
+        writeln!(out, "{}", wrap(&format!("  {label:<6} "), &format!("{}: {}", check_label(&found.what), found.says)))?;
         if let Some(advice) = &found.advice {
-            writeln!(out, "         -> {advice}")?;
+            let is_repeated = last_advice.replace(advice) == Some(advice);
+            writeln!(out, "{}", wrap("         -> ", if is_repeated { "as above" } else { advice }))?;
         }
     }
     Ok(())

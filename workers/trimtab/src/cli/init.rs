@@ -26,8 +26,8 @@ pub(crate) fn init(args: &InitArgs, broker_conf: Option<&Path>) -> anyhow::Resul
     save(&args.file, &text)?;
     let file = args.file.display();
     println!("Wrote {file}. Next:");
-    println!("  trimtab doctor --config {file}      # check connectivity and permissions");
-    println!("  trimtab plan --config {file}        # show what would be reclaimed and why (read-only)");
+    println!("  trimtab doctor --config {file}  # check connections and permissions");
+    println!("  trimtab plan --config {file}    # show what can be reclaimed");
     Ok(Exit::Done)
 }
 

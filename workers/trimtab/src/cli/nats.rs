@@ -52,15 +52,17 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
     if let Some(nats) = &backends.nats {
         match args.command {
             NatsCommand::Setup { .. } => {
-                println!("The bus needs {}.", nats.requirements(&BUCKETS));
+                print_wrapped!("The bus needs {}.", nats.requirements(&BUCKETS));
                 nats.provision(&BUCKETS).await?;
                 warn_of_single_replica(&config, nats);
-                println!("The streams, consumers and buckets are ready.");
+                print_wrapped!("The streams, consumers and buckets are ready.");
                 let queues = nats.queues(trimtab_bus::Role::Executor).await?;
                 let targets: Vec<_> = queues.iter().filter_map(|queue| queue.target.as_deref()).collect();
                 if !targets.is_empty() {
                     let targets = targets.join(", ");
-                    println!("Each target has the consumers scanner-NAME, decider-NAME and executor-NAME: {targets}.");
+                    print_wrapped!(
+                        "Each target has the consumers scanner-NAME, decider-NAME and executor-NAME: {targets}."
+                    );
                 }
             }
             NatsCommand::Check => {
@@ -69,15 +71,15 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
                 nats.store().verify(&required).await?;
                 // A bus that release 0.1.0 set up has no such bucket, and must still pass.
                 match nats.store().verify(&[disks]).await {
-                    Ok(()) => println!("The streams, consumers and buckets are configured correctly."),
+                    Ok(()) => print_wrapped!("The streams, consumers and buckets are configured correctly."),
                     Err(e) => {
                         eprintln!("warning: the bus cannot store disk reports: {e}");
-                        println!("The other streams, consumers and buckets are configured correctly.");
+                        print_wrapped!("The other streams, consumers and buckets are configured correctly.");
                     }
                 }
             }
             NatsCommand::Bury { every: None } => {
-                println!("{} moved to the dead-letter stream.", count(nats.janitor_pass().await?, "event"));
+                print_wrapped!("{} moved to the dead-letter stream.", count(nats.janitor_pass().await?, "event"));
             }
             NatsCommand::Bury { every: Some(every) } => {
                 context.stop.run_until_cancelled(bury_periodically(nats, every)).await;

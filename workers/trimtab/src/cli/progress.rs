@@ -1,10 +1,11 @@
-//! Shows the progress of a long scan on standard error, if that is a terminal.
+//! Shows the progress of a long scan and of its actions on standard error, if that is a terminal.
 
 mod inventory;
 
 use std::convert::Infallible;
 use std::io::IsTerminal;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
@@ -50,8 +51,11 @@ impl PlanProgress {
 
     /// Awaits the planner's scan while showing its progress.
     pub(super) async fn show_during<T>(&self, scan: impl Future<Output = T>) -> T {
+        let started = Instant::now();
         match &self.inventory {
-            Some(inventory) => show_during(scan, self.system, async || Some(inventory.sample())).await,
+            Some(inventory) => {
+                show_during(scan, async || Some(describe(&inventory.sample(), started.elapsed(), self.system))).await
+            }
             None => scan.await,
         }
     }
@@ -68,45 +72,53 @@ pub(super) async fn show_stored_during<T>(
         return work.await;
     }
     // Store errors only hide the progress; `work` reports those that matter.
-    let sample = async || {
-        let scan = match scan {
+    let leader = async || scans.leader(config.target()).await.ok().flatten();
+    let (started, executing_since) = (Instant::now(), OnceLock::new());
+    let earlier = leader().await.filter(|leader| leader.ended).map(|leader| leader.scan.id);
+    let describe_stored = async || {
+        let id = match scan {
             Some(scan) => scan,
-            None => scans.leader(config.target()).await.ok()?.filter(|leader| !leader.ended)?.scan.id,
+            None => leader().await.map(|leader| leader.scan.id).filter(|id| Some(*id) != earlier)?,
         };
-        let Some(progress) = scans.progress(scan).await.ok()? else { return Some(Sample::default()) };
-        let report = &progress.report;
-        Some(Sample { finished_shards: report.shards, shards: progress.shards.into(), operations: report.operations })
+        if let Some(gate) = scans.gate(id).await.ok()? {
+            let total = Some(gate.proposed.acts).filter(|acts| *acts > 0 && gate.closed().is_none())?;
+            let finished = scans.tally(id).await.ok()?.outcomes();
+            let (since, before) = executing_since.get_or_init(|| (Instant::now(), finished));
+            return Some(describe_actions(*before..finished, total, since.elapsed()));
+        }
+        let sample = scans.progress(id).await.ok()?.map(|progress| Sample {
+            finished_shards: progress.report.shards,
+            shards: progress.shards.into(),
+            operations: progress.report.operations,
+        });
+        Some(describe(&sample.unwrap_or_default(), started.elapsed(), config.system))
     };
-    show_during(work, config.system, sample).await
+    let prefix = config.section_name().map(|name| format!("{name}: ")).unwrap_or_default();
+    show_during(work, async || describe_stored().await.map(|text| format!("{prefix}{text}"))).await
 }
 
 fn is_enabled() -> bool {
     std::io::stderr().is_terminal()
 }
 
-/// `sample` returns `None` while no scan is running.
-async fn show_during<T>(
-    work: impl Future<Output = T>,
-    system: &Profile,
-    sample: impl AsyncFn() -> Option<Sample>,
-) -> T {
+/// `message` returns `None` while there is nothing to show.
+async fn show_during<T>(work: impl Future<Output = T>, message: impl AsyncFn() -> Option<String>) -> T {
     tokio::select! {
         biased;
         result = work => result,
-        never = refresh(system, sample) => match never {},
+        never = refresh(message) => match never {},
     }
 }
 
 /// Redraws the progress line until the future is dropped, which erases the line.
-async fn refresh(system: &Profile, sample: impl AsyncFn() -> Option<Sample>) -> Infallible {
-    let started = Instant::now();
+async fn refresh(message: impl AsyncFn() -> Option<String>) -> Infallible {
     sleep(INITIAL_DELAY).await;
     let mut line: Option<ProgressBar> = None;
     loop {
-        match sample().await {
-            Some(sample) => {
+        match message().await {
+            Some(message) => {
                 let line = line.get_or_insert_with(new_line);
-                line.set_message(describe(&sample, started.elapsed(), system));
+                line.set_message(message);
                 line.tick();
             }
             None => line = None,
@@ -117,7 +129,7 @@ async fn refresh(system: &Profile, sample: impl AsyncFn() -> Option<Sample>) -> 
 
 fn new_line() -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} [{elapsed_precise}] {wide_msg}");
-    ProgressBar::new_spinner()
+    crate::terminal::add_progress(ProgressBar::new_spinner())
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
         .with_finish(ProgressFinish::AndClear)
 }
@@ -139,6 +151,16 @@ fn describe(sample: &Sample, elapsed: Duration, system: &Profile) -> String {
     if parts.is_empty() { "Scanning".to_owned() } else { format!("Scanning: {}", parts.join(", ")) }
 }
 
+/// `finished` has the number of outcomes at the start and at the end of `elapsed`.
+fn describe_actions(finished: Range<u64>, total: u64, elapsed: Duration) -> String {
+    let text = format!("Executing: {} of {}", finished.end.min(total), count(total, "action"));
+    if finished.is_empty() || finished.end >= total {
+        return text;
+    }
+    let remaining = elapsed.mul_f64((total - finished.end) as f64 / (finished.end - finished.start) as f64);
+    format!("{text}, ETA {}", HumanDuration(remaining))
+}
+
 #[cfg(test)]
 mod tests {
     use trimtab_runtime::internal::systems::PULSAR;
@@ -155,6 +177,13 @@ mod tests {
             after_10_minutes(10, 40, 900),
             "Scanning: 10 of 40 namespaces, ETA 30 minutes, 900 metadata operations"
         );
+    }
+
+    #[test]
+    fn eta_of_actions_extrapolates_from_the_observed_ones() {
+        let minute = Duration::from_secs(60);
+        assert_eq!(describe_actions(5..15, 65, minute), "Executing: 15 of 65 actions, ETA 5 minutes");
+        assert_eq!(describe_actions(5..5, 65, minute), "Executing: 5 of 65 actions");
     }
 
     #[test]

@@ -119,7 +119,7 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     if json {
         println!("{}", serde_json::to_string_pretty(&report).context("cannot write the report as JSON")?);
     } else {
-        print_report(&report);
+        print_report(&report, args.properties.as_deref());
     }
     let progress = async {
         if let Some(reporter) = reporter.and_then(Arc::into_inner) {

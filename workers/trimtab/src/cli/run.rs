@@ -1,6 +1,7 @@
 //! `run`: scans in this process, as a dry run or with all workers.
 
 mod dry_run;
+mod executed;
 mod once;
 mod workers;
 

@@ -22,12 +22,12 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
         let (inventory, _) = wiring::ledger_inventory(&config).await?;
         let totals = bookkeeper::write_snapshot(&inventory, &args.out, Clock::system().now_ms()).await?;
         let (lines, operations) = (count(totals.lines, "line"), count(inventory.operations(), "metadata operation"));
-        println!("{}: {lines}, {operations}", args.out.display());
+        print_wrapped!("{}: {lines}, {operations}", args.out.display());
         return Ok(Exit::Done);
     }
     let live = wiring::connect_pulsar(&config, None).await?;
     let totals = write(&live.inventory, &args.scope.scope(), &args.out, Clock::system().now_ms()).await?;
-    println!(
+    print_wrapped!(
         "{}: {} in {}, {}, {}",
         args.out.display(),
         count(totals.topics, "topic"),

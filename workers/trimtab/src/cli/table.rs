@@ -38,10 +38,10 @@ pub(crate) fn table(header: &[&str], right: &[usize]) -> Table {
     table
 }
 
-/// Prints a table without trailing spaces.
+/// Prints a table so that it fits the terminal.
 pub(crate) fn print(table: &Table) {
-    for line in table.lines() {
-        println!("{}", line.trim_end());
+    for line in crate::terminal::table::fit(table, crate::terminal::layout::Width::of_stdout()) {
+        println!("{line}");
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     let undone = Client::of(config, &context.stop).reverse(&action, &args.by, Some(watchdog)).await?;
     match undone.report.as_ref().filter(|_| context.json()) {
         Some(report) => println!("{}", serde_json::to_value(report)?),
-        None => println!("{undone}"),
+        None => print_wrapped!("{undone}"),
     }
     // A restored position exits with 0 even without its messages, which scripts rely on.
     Ok(if undone.report.is_some_and(|report| report.skipped.is_some()) { Exit::Partial } else { Exit::Done })

@@ -28,6 +28,43 @@ impl Width {
         Width(columns.map_or(usize::MAX, |columns| columns.max(MIN_COLUMNS)))
     }
 
+    pub(crate) fn is_limited(self) -> bool {
+        self.0 != usize::MAX
+    }
+
+    /// Wraps each line that is too long, and keeps its indentation. An indented command can still be pasted.
+    pub(crate) fn fill(self, text: &str) -> String {
+        let mut is_continued = false;
+        let fill_line = |line: &str| {
+            let follows_backslash = std::mem::replace(&mut is_continued, line.ends_with(" \\"));
+            let (indent, rest) = line.split_at(line.len() - line.trim_start_matches(' ').len());
+            match rest.split_once(' ') {
+                _ if self.fits(line) || follows_backslash || is_continued => line.to_owned(),
+                Some(("trimtab" | "nats" | "pulsar-admin", _)) if !indent.is_empty() => self.fit_command(indent, rest),
+                Some((label @ ("-" | "->" | "trimtab:" | "warning:" | "note:" | "error:"), rest)) => {
+                    self.wrap(&format!("{indent}{label} "), rest)
+                }
+                // Indented lines form a list, whose items must stay apart.
+                _ if !indent.is_empty() => self.wrap(&format!("{indent}  "), rest).replacen("  ", "", 1),
+                _ => self.wrap("", rest),
+            }
+        };
+        Vec::from_iter(trimtab_runtime::terminal::escape(text).split('\n').map(fill_line)).join("\n")
+    }
+
+    /// [`Width::wrap_command`] for a whole command, which it breaks only before a flag outside quotes.
+    pub(crate) fn fit_command(self, indent: &str, command: &str) -> String {
+        let (mut parts, mut start) = (Vec::new(), 0);
+        for (index, _) in command.match_indices(" -").filter(|_| !self.fits(&format!("{indent}{command}"))) {
+            if shlex::split(&command[start..index]).is_some() {
+                parts.push(command[start..index].to_owned());
+                start = index + 1;
+            }
+        }
+        parts.push(command[start..].to_owned());
+        self.wrap_command(indent, &parts)
+    }
+
     pub(crate) fn fits(self, line: &str) -> bool {
         display_width(line) <= self.0
     }
@@ -54,12 +91,15 @@ impl Width {
     }
 }
 
-/// Splits after spaces, except within backticks and between a number and its unit.
+/// Splits after spaces, except within backticks or quotes and between a number and its unit.
 fn words(line: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
-    let (mut words, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    let (mut words, mut start, mut quoted_until) = (Vec::new(), 0, 0);
     for (index, c) in line.char_indices() {
-        is_quoted ^= c == '`';
-        if c == ' ' && !is_quoted && !starts_with_unit(&line[index + 1..]) {
+        // An apostrophe within a word opens no quote.
+        if index >= quoted_until && (c == '`' || (index == start && matches!(c, '"' | '\''))) {
+            quoted_until = line[index + 1..].find(c).map_or(0, |length| index + length + 2);
+        }
+        if c == ' ' && index >= quoted_until && !starts_with_unit(&line[index + 1..]) {
             words.push(&line[start..=index]);
             start = index + 1;
         }
@@ -83,6 +123,16 @@ mod tests {
         let lines = ["- frees about", "  6.2 MiB of", "  acme/long-name/topic-1;", "  see", "  `trimtab audit list`"];
         assert_eq!(Width(18).wrap("- ", text), lines.join("\n"));
         assert_eq!(Width(usize::MAX).wrap("", text), text);
+    }
+
+    #[test]
+    fn filled_message_keeps_paths_and_commands() {
+        let text = "warning: the broker's '/my data/logs' is full\n  trimtab apply 'a --b.json' --from zk://a";
+        let filled = "warning: the broker's\n         '/my data/logs'\n         is full\n  \
+                      trimtab apply 'a --b.json' \\\n    --from zk://a";
+        assert_eq!(Width(26).fill(text), filled);
+        assert_eq!(Width(26).fill(filled), filled);
+        assert_eq!(Width(usize::MAX).fill(text), text);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The sections at the end of each command's help: examples, exit codes and signals.
 
 use clap::Command;
-use clap::builder::Styles;
 
-/// The examples of each command, as shell text. Lines stay below 98 columns, because clap wraps piped help at 100.
+use super::help::{SCREEN, heading};
+use crate::terminal::layout::Width;
+
+/// The examples of each command, as shell text. `-h` shows as many as fit, from the first.
 const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "trimtab",
@@ -24,11 +26,19 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "show",
+        &[
+            "# List every action of a saved plan\ntrimtab show plan.json",
+            "# Show the trims in one namespace, with their reasons\n\
+             trimtab show plan.json acme/orders --kind trim --explain",
+        ],
+    ),
+    (
         "apply",
         &[
             "trimtab apply plan.json --from zk://zk1:2181",
-            "# Allow a reviewed plan to affect up to 80 % of the cluster\n\
-             trimtab apply plan.json --from zk://zk1:2181 --max-share 0.8",
+            "# Approve a reviewed plan over a safety limit; `show` prints its digest\n\
+             trimtab apply plan.json --from zk://zk1:2181 --approve 3f9a1c0b7d2e",
         ],
     ),
     (
@@ -111,7 +121,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("decider", &["trimtab decider --nats nats://nats1:4222 --config trimtab.toml --seed-file decider.seed"]),
     (
         "executor",
-        &["trimtab executor --apply --nats nats://nats1:4222 --from zk://zk1:2181 \\\n  \
+        &["trimtab executor --apply --nats nats://nats1:4222 --from zk://zk1:2181 \
            --seed-file executor.seed --trust-decider DECIDER_PUBLIC_KEY"],
     ),
     ("recovery", &["trimtab recovery /var/lib/kafka/data --nats nats://nats1:4222 --seed-file worker.seed"]),
@@ -163,8 +173,8 @@ const EXIT_CODES: &str = "\
 5  There is something to reclaim (plan --detailed-exitcode)";
 
 const SIGNALS: &str = "\
-On SIGTERM or SIGINT, a worker stops taking events, finishes those in flight (for at most 25 s;
-a scanner for 1 s), returns the rest for redelivery, and exits with 0 within 30 s. A second
+On SIGTERM or SIGINT, a worker stops taking events, finishes those in flight (for at most 25 s; \
+a scanner for 1 s), returns the rest for redelivery, and exits with 0 within 30 s. A second \
 signal ends the process immediately with exit code 130.";
 
 const STATUS_EXIT_CODES: &str = "\
@@ -179,7 +189,7 @@ const RECOVER_EXIT_CODES: &str = "\
 1  Failure
 2  Invalid arguments
 3  Stopped by the time limit or a signal
-4  Refused: a broker is running, or would not start on a log directory or partition either
+4  Refused: a broker is running, or would not start on this data either
 
 After 1, 3 and 4, another run or the broker itself can still recover the log directories.
 
@@ -195,7 +205,7 @@ pub(super) fn add_examples(root: Command) -> Command {
 
 fn add_sections(command: Command) -> Command {
     let Some((name, examples)) = EXAMPLES.iter().find(|(name, _)| *name == command.get_name()) else { return command };
-    let mut sections = vec![format_section("Examples", &examples.join("\n\n"))];
+    let mut sections = vec![format_examples(examples, SCREEN)];
     match *name {
         "trimtab" => sections.extend([format_section("Exit codes", EXIT_CODES), format_section("Signals", SIGNALS)]),
         "recover" => sections.push(format_section("Exit codes", RECOVER_EXIT_CODES)),
@@ -205,10 +215,25 @@ fn add_sections(command: Command) -> Command {
     command.after_help(sections.join("\n\n"))
 }
 
+/// The examples of a command, such as `trimtab audit list`. Those of a subcommand can be listed under its parent.
+pub(super) fn examples_of(invocation: &str) -> Vec<&'static str> {
+    let listed = EXAMPLES.iter().filter(|(name, _)| invocation.split(' ').skip(1).any(|word| word == *name));
+    listed.flat_map(|(_, examples)| examples.iter().copied()).filter(|example| example.contains(invocation)).collect()
+}
+
+/// Wraps the examples as shell text. clap would break a long command into two.
+pub(super) fn format_examples(examples: &[&str], width: Width) -> String {
+    let format_line = |line: &str| match line.strip_prefix("# ") {
+        Some(comment) => width.wrap("  # ", comment).replace("\n    ", "\n  # "),
+        None => width.fit_command("  ", line),
+    };
+    let examples = examples.iter().map(|example| Vec::from_iter(example.lines().map(format_line)).join("\n"));
+    format!("{}\n{}", heading("Examples"), Vec::from_iter(examples).join("\n\n"))
+}
+
 fn format_section(title: &str, body: &str) -> String {
-    let style = *Styles::default().get_header();
-    let lines: Vec<String> = body.lines().map(|line| format!("  {line}").trim_end().to_owned()).collect();
-    format!("{style}{title}:{style:#}\n{}", lines.join("\n"))
+    let lines = Vec::from_iter(body.lines().map(|line| SCREEN.wrap("  ", line).trim_end().to_owned()));
+    format!("{}\n{}", heading(title), lines.join("\n"))
 }
 
 #[cfg(test)]
@@ -220,12 +245,13 @@ mod tests {
     fn every_example_parses_as_its_command() {
         for (name, examples) in EXAMPLES {
             for example in *examples {
-                let words = shlex::split(&example.replace("\\\n", "")).unwrap();
+                let shown = format_examples(&[example], SCREEN);
+                let words = shlex::split(&shown.split_once('\n').unwrap().1.replace("\\\n", "")).unwrap();
                 assert_eq!(words[0], "trimtab", "{example}");
                 let matches = command().try_get_matches_from(words).unwrap_or_else(|e| panic!("{example}\n{e}"));
                 let mut path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
                 assert!(*name == "trimtab" || path.any(|(command, _)| command == *name), "{example}");
-                assert!(example.lines().all(|line| line.len() < 98), "{example}");
+                assert!(shown.lines().all(|line| SCREEN.fits(line)), "{example}");
             }
         }
     }

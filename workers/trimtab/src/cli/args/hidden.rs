@@ -23,7 +23,7 @@ const CLUSTER_ACCESS: &[&str] = &[
 const SCHEDULE: &[&str] = &["every", "follow"];
 
 /// The IDs of the flags that a command ignores. A hidden global flag is also hidden in the command's subcommands.
-fn ignored_flags(path: &str) -> Vec<&'static str> {
+pub(crate) fn ignored_flags(path: &str) -> Vec<&'static str> {
     let groups: &[&[&str]] = match path {
         "recover" | "recovery" | "audit" => &[PULSAR_FILES],
         "nats" | "dead" | "status" => &[PULSAR_FILES, &["http"]],

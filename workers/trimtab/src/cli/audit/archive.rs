@@ -50,8 +50,8 @@ fn print_report(context: &Context, file: &Path, ArchiveReport { segments, bytes,
         return println!("{line}");
     }
     let size = show_bytes(i64::try_from(*bytes).unwrap_or(i64::MAX));
-    println!("{}: archived {} ({size})", file.display(), count(segments, "segment"));
+    print_wrapped!("{}: archived {} ({size})", file.display(), count(segments, "segment"));
     if let Some((segment, why)) = kept {
-        println!("  {} and later segments stay: {why}", segment.display());
+        print_wrapped!("  {} and later segments stay: {why}", segment.display());
     }
 }

@@ -31,24 +31,24 @@ pub(crate) async fn list_actions(context: &Context, args: ConfirmListArgs) -> an
         println!("{list}");
         return Ok(Exit::Done);
     }
-    println!(
+    print_wrapped!(
         "{}\n",
         printable(&format!("Scan {id} of target {} ({}) was stopped: {why}.", record.target, record.scope))
     );
     if actions.is_empty() {
-        println!("The scan lists no action.");
+        print_wrapped!("The scan lists no action.");
     } else {
         let mut rows = table::table(&["ACTION", "RESOURCE", "SIZE", "EXTENT"], &[2]);
         let row = |one: &ListedAction| [one.verdict.to_string(), one.subject.clone(), one.size(), one.extent()];
-        rows.add_rows(actions.iter().map(|one| row(one).map(|cell| printable(&cell))));
+        rows.add_rows(actions.iter().map(row));
         table::print(&rows);
     }
     if unlisted > 0 {
-        println!("Not covered: {}, which a later scan will list.", count(unlisted, "further action"));
+        print_wrapped!("Not covered: {}, which a later scan will list.", count(unlisted, "further action"));
     }
     match &gate.confirmed_by {
-        Some(by) => println!("\n{} has confirmed the scan.", printable(by)),
-        None => println!("\nTo approve the scan, repeat this command with --by NAME instead of --list."),
+        Some(by) => print_wrapped!("\n{} has confirmed the scan.", printable(by)),
+        None => print_wrapped!("\nTo approve the scan, repeat this command with --by NAME instead of --list."),
     }
     Ok(Exit::Done)
 }

@@ -33,8 +33,8 @@ pub(super) fn print_estimates(context: &Context, reports: &[DiskReport]) -> anyh
     if context.json() {
         println!("{}", serde_json::json!({"bookies": reports}));
     } else {
-        println!(
-            "Estimates from the bookies' HTTP API, as of each bookie's last garbage collection. They still include what\n\
+        print_wrapped!(
+            "Estimates from the bookies' HTTP API, as of each bookie's last garbage collection. They still include what \
                   a compaction has freed since.\n"
         );
         let mut rows = table(&["BOOKIE", "FREE", "CAPACITY", "LIVE (EST.)", "DEAD (EST.)", "STATE"], &[1, 2, 3, 4]);
@@ -53,11 +53,15 @@ pub(super) fn print_estimates(context: &Context, reports: &[DiskReport]) -> anyh
         print(&rows);
         println!();
         print_next_steps(reports);
-        println!("For exact figures and a forecast, run `trimtab disk --ledger-dir DIR` on the bookie's host.");
+        print_wrapped!("For exact figures and a forecast, run `trimtab disk --ledger-dir DIR` on the bookie's host.");
     }
+    let mut warnings = BTreeMap::<_, Vec<_>>::new();
     for report in reports {
-        let bookie = printable(&report.bookie);
-        report.warnings.iter().for_each(|warning| eprintln!("warning: bookie {bookie}: {}", printable(warning)));
+        report.warnings.iter().for_each(|warning| warnings.entry(warning).or_default().push(report.bookie.as_str()));
+    }
+    for (warning, bookies) in warnings {
+        let noun = if bookies.len() == 1 { "bookie" } else { "bookies" };
+        eprintln!("warning: {noun} {}: {}", printable(&bookies.join(", ")), printable(warning));
     }
     Ok(())
 }
@@ -79,7 +83,7 @@ fn print_next_steps(reports: &[DiskReport]) {
             steps.entry(step).or_default().push(printable(&report.bookie));
         }
     }
-    steps.iter().for_each(|(step, bookies)| println!("Next step for {}: {step}.", bookies.join(", ")));
+    steps.iter().for_each(|(step, bookies)| print_wrapped!("Next step for {}: {step}.", bookies.join(", ")));
 }
 
 fn print_headline(report: &DiskReport) {
@@ -99,22 +103,22 @@ fn print_headline(report: &DiskReport) {
     };
     let suspension = condition.describe_suspension().map(|text| format!("; {text}")).unwrap_or_default();
     let later = if suspended > 0 { format!(", another {} only once resumed,", size(suspended)) } else { String::new() };
-    println!(
+    print_wrapped!(
         "Bookie {} {mode}has {} in files{}{suspension}. {subject} collection and compaction {verb} free {freed}{later} \
          and leave {stays} of dead (deleted) data.",
         printable(&report.bookie),
         size_or_unknown(report.total_bytes),
         if report.complete { "" } else { " (incomplete report)" },
     );
-    condition.full_directories.iter().for_each(|full| println!("{}.", printable(&full.to_string())));
+    condition.full_directories.iter().for_each(|full| print_wrapped!("{}.", printable(&full.to_string())));
     let damaged = report.causes.iter().find(|part| part.cause == DiskCause::Damaged);
     // The bookie would suspend compaction again at once.
     let is_futile = condition.mode == BookieMode::Writable && suspended == 0 && !condition.full_directories.is_empty();
     let free_more = is_futile.then_some("add space, or free some as the tables advise");
     if let Some(step) = damaged.map(|part| part.next_step.as_str()).or(free_more).or(condition.next_step()) {
-        println!("Next step: {step}.");
+        print_wrapped!("Next step: {step}.");
     } else if condition.major == Suspension::Unknown && report.bytes_of(DiskCause::Major) > 0 {
-        println!(
+        print_wrapped!(
             "If a disk was nearly full earlier, major compaction needs `trimtab disk compact --resume-compaction`."
         );
     }

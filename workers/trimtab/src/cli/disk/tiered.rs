@@ -33,12 +33,12 @@ pub(super) async fn report(
 fn print_report(report: &TieredReport) {
     report.buckets.iter().for_each(print_bucket);
     if !report.complete {
-        println!("The report is incomplete; see the warnings.");
+        print_wrapped!("The report is incomplete; see the warnings.");
     } else if report.buckets.is_empty() {
-        println!("No selected namespace has an offloader, so no bucket was scanned.");
+        print_wrapped!("No selected namespace has an offloader, so no bucket was scanned.");
     }
     if report.buckets.iter().any(|bucket| bucket.leftover.objects > 0) {
-        println!(
+        print_wrapped!(
             "trimtab deletes no object. Before you delete one, find it again a day later, and make sure that the \
              metadata was not restored and that no other cluster of this name uses the bucket."
         );
@@ -60,10 +60,10 @@ fn print_bucket(bucket: &BucketReport) {
         (true, 0) => "no leftovers".to_owned(),
         (true, _) => format!("{} left over", describe(&bucket.leftover)),
     };
-    println!("{}: {leftovers}.", printable(&format!("{name} (namespace {})", bucket.namespace)));
+    print_wrapped!("{}: {leftovers}.", printable(&format!("{name} (namespace {})", bucket.namespace)));
     for (label, total) in [("In use", &bucket.referenced), ("Of other clusters or unknown", &bucket.unknown)] {
         if total.objects > 0 {
-            println!("{label}: {}.", describe(total));
+            print_wrapped!("{label}: {}.", describe(total));
         }
     }
     let mut rows = table(&["OBJECT", "SIZE", "STATUS", "MANAGED LEDGER"], &[1]);
@@ -75,7 +75,7 @@ fn print_bucket(bucket: &BucketReport) {
         print(&rows);
     }
     if bucket.leftover.objects > bucket.largest.len() as u64 {
-        println!("Give --top {} to list all leftovers.", bucket.leftover.objects);
+        print_wrapped!("Give --top {} to list all leftovers.", bucket.leftover.objects);
     }
     println!();
 }

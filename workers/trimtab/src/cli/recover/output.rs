@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use trimtab_events::internal::count;
 use trimtab_recovery::{DirProgress, DirReport, DirState, Outcome, PartitionState, RunReport};
+
+use crate::cli::table::printable;
 
 /// How often a plain progress line is written if standard error is not a terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,21 +39,21 @@ impl ProgressDisplay {
             Some(bars) => {
                 for dir in progress {
                     let bar = state.bars.entry(dir.path.clone()).or_insert_with(|| {
-                        let style = ProgressStyle::with_template("{prefix} {bar:30} {msg}");
+                        let style = ProgressStyle::with_template("{prefix} {bar:10} {wide_msg}");
                         let bar = bars.add(ProgressBar::new(0));
-                        bar.set_prefix(dir.path.display().to_string());
+                        bar.set_prefix(printable(&dir.path.to_string_lossy()));
                         bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
                     });
                     bar.set_length(dir.bytes.1);
                     bar.set_position(dir.bytes.0);
-                    bar.set_message(progress_text(dir));
+                    bar.set_message(format!("{}: {}, {}", dir.phase, time_left(dir), amounts(dir)));
                 }
             }
             None => {
                 if state.last_lines.elapsed() >= PLAIN_INTERVAL {
                     state.last_lines = Instant::now();
                     for dir in progress {
-                        eprintln!("{}: {}", dir.path.display(), progress_text(dir));
+                        eprintln!("{}: {}: {}, {}", dir.path.display(), dir.phase, amounts(dir), time_left(dir));
                     }
                 }
             }
@@ -66,14 +68,16 @@ impl ProgressDisplay {
     }
 }
 
-fn progress_text(dir: &DirProgress) -> String {
-    let left = match dir.seconds_left {
+fn time_left(dir: &DirProgress) -> String {
+    match dir.seconds_left {
         Some(seconds) => format!("{} left", HumanDuration(Duration::from_secs(seconds))),
         None => "remaining time not known yet".to_owned(),
-    };
+    }
+}
+
+fn amounts(dir: &DirProgress) -> String {
     format!(
-        "{}: {} of {}, {} of {} segments, {} of {} partitions, {}/s, {left}",
-        dir.phase,
+        "{} of {}, {} of {} segments, {} of {} partitions, {}/s",
         HumanBytes(dir.bytes.0),
         HumanBytes(dir.bytes.1),
         dir.segments.0,
@@ -84,9 +88,13 @@ fn progress_text(dir: &DirProgress) -> String {
     )
 }
 
-pub(super) fn print_report(report: &RunReport) {
+/// `properties` completes the commands in the hints.
+pub(super) fn print_report(report: &RunReport, properties: Option<&Path>) {
+    if !report.errors.is_empty() && !report.dirs.is_empty() && report.dirs.iter().all(is_wrong_directory) {
+        return report.errors.iter().for_each(|error| eprintln!("trimtab: {}", describe_error(error)));
+    }
     for dir in &report.dirs {
-        print_dir(dir, report.check);
+        print_dir(dir, report.check, properties);
     }
     let summary = match (report.outcome, report.check) {
         (Outcome::NothingToDo, _) => "nothing to do",
@@ -99,16 +107,49 @@ pub(super) fn print_report(report: &RunReport) {
         (Outcome::Refused, true) => "check only: recovery would refuse a directory or partition",
         (Outcome::Refused, false) => "log recovery refused a directory or partition",
     };
-    println!("{summary} ({:.1} s, {})", report.duration_ms as f64 / 1000.0, count(report.threads, "thread"));
+    print_wrapped!("{summary} ({:.1} s, {})", report.duration_ms as f64 / 1000.0, count(report.threads, "thread"));
     if !report.errors.is_empty() {
-        eprintln!("{summary}:");
+        eprintln!("errors:");
         for error in &report.errors {
-            eprintln!("  {error}");
+            eprintln!("  {}", describe_error(error));
         }
     }
 }
 
-fn print_dir(dir: &DirReport, check: bool) {
+/// Nothing was examined there, so the error is the whole report.
+fn is_wrong_directory(dir: &DirReport) -> bool {
+    let is_empty = dir.partitions.is_empty() && dir.warnings.is_empty();
+    dir.state == DirState::Refused && is_empty && !dir.path.join("meta.properties").exists()
+}
+
+/// The report puts a directory before each error, and a refusal names it again.
+fn describe_error(error: &str) -> String {
+    let repeated = error.split_once(": ").filter(|(path, rest)| rest.starts_with(&format!("refused {path}")));
+    printable(repeated.map_or(error, |(_, rest)| rest))
+}
+
+fn complete_hint(hint: &str, properties: Option<&Path>) -> String {
+    match properties.and_then(Path::to_str).and_then(|path| shlex::try_quote(path).ok()) {
+        Some(path) => hint.replace("--properties FILE", &format!("--properties {path}")),
+        None => hint.to_owned(),
+    }
+}
+
+/// The cuts of a partition that is not recovered are only in its warnings, so a check cannot give their total.
+fn describe_cuts(dir: &DirReport, check: bool) -> String {
+    let lost = HumanBytes(dir.partitions.iter().map(|partition| partition.lost_bytes()).sum());
+    let is_complete =
+        dir.partitions.iter().all(|one| matches!(one.state, PartitionState::Recovered | PartitionState::Skipped));
+    match (check, is_complete) {
+        (false, true) => format!("{lost} cut"),
+        (false, false) => format!("{lost} cut so far"),
+        (true, true) => format!("{lost} would be cut"),
+        (true, false) if lost.0 == 0 => "total to cut unknown".to_owned(),
+        (true, false) => format!("at least {lost} would be cut"),
+    }
+}
+
+fn print_dir(dir: &DirReport, check: bool, properties: Option<&Path>) {
     let has_marker = dir.path.join(".kafka_cleanshutdown").exists();
     let state = match dir.state {
         DirState::Clean if !has_marker => "not checked",
@@ -126,25 +167,24 @@ fn print_dir(dir: &DirReport, check: bool) {
     // A check changes nothing, so it must not report changes as made.
     let would_be = if check { "would be " } else { "" };
     let unflushed: usize = dir.partitions.iter().map(|partition| partition.unflushed_segments).sum();
-    let lost: u64 = dir.partitions.iter().map(|partition| partition.lost_bytes()).sum();
-    println!("{}: {state}", dir.path.display());
+    print_wrapped!("{}: {state}", printable(&dir.path.to_string_lossy()));
     if !dir.partitions.is_empty() {
-        println!(
-            "  {}, {}, {} read, {} verified earlier, {} {would_be}cut",
+        print_wrapped!(
+            "  {}, {}, {} read, {} verified earlier, {}",
             count(dir.partitions.len(), "partition"),
             count(unflushed, "unflushed segment"),
             HumanBytes(dir.bytes_read),
             dir.segments_remembered,
-            HumanBytes(lost),
+            describe_cuts(dir, check),
         );
     }
     for partition in &dir.partitions {
-        let name = &partition.folder;
+        let name = printable(&partition.folder);
         if partition.state == PartitionState::Skipped {
-            println!("  {name}: skipped, scheduled for deletion");
+            print_wrapped!("  {name}: skipped, scheduled for deletion");
         }
         for cut in &partition.cuts {
-            println!(
+            print_wrapped!(
                 "  {name}: segment {} {would_be}cut at byte {}, {} from offset {} on ({})",
                 cut.segment,
                 cut.at_byte,
@@ -154,7 +194,7 @@ fn print_dir(dir: &DirReport, check: bool) {
             );
         }
         for removed in &partition.removed {
-            println!(
+            print_wrapped!(
                 "  {name}: segment {} {would_be}removed, {} ({})",
                 removed.segment,
                 HumanBytes(removed.bytes),
@@ -162,13 +202,24 @@ fn print_dir(dir: &DirReport, check: bool) {
             );
         }
         for warning in &partition.warnings {
-            println!("  {name}: {warning}");
+            print_wrapped!("  {name}: {}", printable(warning));
         }
     }
     for warning in &dir.warnings {
-        println!("  {warning}");
+        print_wrapped!("  {}", printable(&complete_hint(warning, properties)));
     }
     if let Some(directory) = &dir.cut_folder {
-        println!("  the removed data is saved in {}", directory.display());
+        print_wrapped!("  the removed data is saved in {}", directory.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hint_has_the_given_properties_file() {
+        let hint = complete_hint("`trimtab disk free --properties FILE`", Some(Path::new("my kafka/s.properties")));
+        assert_eq!(hint, "`trimtab disk free --properties 'my kafka/s.properties'`");
     }
 }

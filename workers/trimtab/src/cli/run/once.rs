@@ -3,11 +3,12 @@
 use trimtab_bus::Role;
 use trimtab_events::internal::count;
 use trimtab_events::{Scope, StorageTotals};
+use trimtab_runtime::journal::Journal;
 use trimtab_scanner::once::{RunResult, RunStatus};
 use trimtab_state::internal::Stops;
 use trimtab_target_api::internal::last_check::CANCELLED;
 
-use super::{WithStorage, with_notes};
+use super::{WithStorage, executed, with_notes};
 use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
@@ -32,7 +33,6 @@ pub(super) async fn run_once(
         let once = process.single_scan();
         let mut ran = match started {
             None => RunResult::Interrupted,
-            Some(_) if several => once.run(scope.clone()).await?,
             Some(_) => show_stored_during(once.run(scope.clone()), &process.scans, &process.config, None).await?,
         };
         let mut rest_not_started = false;
@@ -51,7 +51,7 @@ pub(super) async fn run_once(
             *tally = process.scans.tally(*scan).await?;
         }
         let _output = output.lock().await;
-        print_result(context, process, &ran, rest_not_started, several.then(|| target.name())).await
+        print_result(context, process, &workers.journal, &ran, rest_not_started, several.then(|| target.name())).await
     };
     let exits = deployment.targets.iter().map(async |target| match run(target).await {
         Err(e) if several => Ok(print_failure(context, target.name(), &e)),
@@ -73,27 +73,33 @@ fn print_failure(context: &Context, target: &str, error: &anyhow::Error) -> Exit
 async fn print_result(
     context: &Context,
     process: &Process,
+    journal: &Journal,
     ran: &RunResult,
     rest_not_started: bool,
     target: Option<&str>,
 ) -> anyhow::Result<Exit> {
     let prefix = target.map(|name| format!("target {name}: ")).unwrap_or_default();
     if let Some(name) = target.filter(|_| !context.json()) {
-        println!("\nTarget {name}");
+        print_wrapped!("\nTarget {name}");
     }
     match ran {
         RunResult::Interrupted => {
-            println!("Interrupted before the scan finished. No action was executed; the next run starts a new scan.");
+            print_wrapped!(
+                "Interrupted before the scan finished. No action was executed; the next run starts a new scan."
+            );
         }
         RunResult::Stopped { scan, why } => {
             let tally = process.scans.tally(*scan).await?;
             if tally.outcomes() == 0 {
                 eprintln!("{prefix}{}", LimitExceeded(why.clone()));
             } else {
+                if !context.json() {
+                    executed::print_actions(journal, *scan, &tally, process.config.system).await;
+                }
                 let totals = table::tally(&tally, &process.scans.skipped(*scan).await?, false, process.config.system);
                 eprintln!("{prefix}A safety limit stopped the scan: {why}.\nThe approved actions: {totals}");
             }
-            eprintln!("{prefix}To review and approve the stopped actions: trimtab confirm {scan} --list");
+            eprintln!("{prefix}To review and approve the stopped actions:\n  trimtab confirm {scan} --list");
             if let Some(name) = target.filter(|_| context.json()) {
                 println!("{}", serde_json::json!({ "target": name, "scan": scan, "stopped": why }));
             }
@@ -119,22 +125,23 @@ async fn print_result(
                 }
                 println!("{}", with_notes(&WithStorage { result: &result, storage }, &warnings, accounting)?);
             } else {
+                executed::print_actions(journal, *scan, tally, process.config.system).await;
                 let evaluated_all = !gate.incomplete && accounting.is_some_and(|all| all.not_evaluated.is_empty());
                 let totals = table::tally(tally, &skipped, evaluated_all && missing == 0, process.config.system);
                 match (missing > 0 && !rest_not_started, tally.outcomes()) {
-                    (false, _) => println!("{totals}"),
+                    (false, _) => print_wrapped!("{totals}"),
                     (true, 0) => {
-                        println!("The totals are unknown; `trimtab audit list` shows the actions that started.")
+                        print_wrapped!("The totals are unknown; `trimtab audit list` shows the actions that started.")
                     }
                     (true, _) => {
-                        println!("{totals}\nThese totals are incomplete; `trimtab audit list` shows each action.")
+                        print_wrapped!("{totals}\nThese totals are incomplete; `trimtab audit list` shows each action.")
                     }
                 }
                 table::print_freed_storage(storage.as_ref());
-                accounting.into_iter().for_each(|all| table::print_accounting(all, process.config.system));
+                accounting.into_iter().for_each(|all| executed::print_remainder(all, process.config.system));
             }
             for problem in summary.iter().flat_map(|summary| &summary.problems) {
-                eprintln!("{prefix}incomplete: {problem}");
+                eprintln!("{prefix}incomplete: {}", table::printable(problem));
             }
             let proposed = count(gate.proposed.acts, "proposed action");
             let left = missing + skipped.get(CANCELLED).unwrap_or(&0);

@@ -59,7 +59,7 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     if context.json() {
         println!("{json}");
     } else if std::io::stdout().is_terminal() {
-        println!("{text}");
+        print_wrapped!("{text}");
     } else {
         // Release 0.1.0 printed JSON in text mode too, and programs may parse it.
         println!("{json}");
@@ -84,8 +84,8 @@ fn describe(gate: &Gate, target: Option<&str>, system: &Profile, has_problems: b
     }
     if let Some(why) = gate.closed() {
         text +=
-            &format!("\nThe scan is stopped: {why}.\nTo review its actions: trimtab confirm {id} --list --nats URL");
-        text += &format!("\nTo approve the scan: trimtab confirm {id} --by NAME --nats URL");
+            &format!("\nThe scan is stopped: {why}.\nTo review its actions:\n  trimtab confirm {id} --list --nats URL");
+        text += &format!("\nTo approve the scan:\n  trimtab confirm {id} --by NAME --nats URL");
     } else if gate.proposed.acts > 0 && has_problems {
         text += "\nThe actions may not run until the problems above are solved; `trimtab status` shows what remains.";
     } else if gate.proposed.acts > 0 {

@@ -5,6 +5,7 @@ use trimtab_state::internal::status::{Kind, Pipeline, Queue, TargetStatus, Worke
 
 use super::Report;
 use crate::cli::table::{self, printable};
+use crate::terminal::layout::Width;
 
 pub(super) fn print_report(report: &Report, has_bus: bool) {
     println!("Store: {}", report.store);
@@ -15,34 +16,55 @@ pub(super) fn print_report(report: &Report, has_bus: bool) {
         let queues = pipeline.queues.as_ref().map(|queues| queues.iter().map(queue_row).collect());
         print_section("Queues", &["STREAM", "CONSUMER", "DEPTH", "STATE"], &[2], queues);
     } else {
-        println!("No NATS bus is configured, so there are no separate workers or queues.");
+        print_wrapped!("No NATS bus is configured, so there are no separate workers or queues.");
     }
     let scans = Some(report.targets.iter().map(scan_row).collect());
     print_section("Last scans", &["TARGET", "STATE", "UPDATED", "PROPOSED", "OUTCOMES", "SCAN"], &[3], scans);
     println!();
     if has_bus {
-        println!("Dead letters: {}", report.dead_letters.map_or_else(|| "unknown".to_owned(), |dead| dead.to_string()));
+        print_wrapped!(
+            "Dead letters: {}",
+            report.dead_letters.map_or_else(|| "unknown".to_owned(), |dead| dead.to_string())
+        );
     }
     for (title, findings) in [("Notes", &report.notes), ("Problems", &report.problems)] {
         if !findings.is_empty() {
-            println!("{title}:");
-            findings.iter().for_each(|finding| println!("  - {}", finding.message));
+            print_wrapped!("{title}:");
+            findings
+                .iter()
+                .for_each(|finding| println!("{}", format_finding(&printable(&finding.message), Width::of_stdout())));
         }
     }
     if report.problems.is_empty() {
         let is_pending = report.notes.iter().any(|note| note.kind == Kind::WorkPending);
-        println!("{}", if is_pending { "Some due work is not done yet; see the notes." } else { "No problems found." });
+        print_wrapped!(
+            "{}",
+            if is_pending { "Some due work is not done yet; see the notes." } else { "No problems found." }
+        );
     }
+}
+
+/// A `trimtab confirm` command ends its sentence. In wrapped text it gets its own lines, so that it can be pasted.
+fn format_finding(message: &str, width: Width) -> String {
+    let (mut lines, mut rest, mut prefix) = (Vec::new(), message, "  - ");
+    while let Some(colon) = rest.find(": trimtab confirm ").filter(|_| width.is_limited()) {
+        let (text, command) = (&rest[..=colon], &rest[colon + 2..]);
+        let (command, after) = command.split_once(". ").unwrap_or((command, ""));
+        lines.extend([width.wrap(prefix, text), width.fit_command("      ", command)]);
+        (rest, prefix) = (after, "    ");
+    }
+    lines.extend((!rest.is_empty()).then(|| width.wrap(prefix, rest)));
+    lines.join("\n")
 }
 
 fn print_section(title: &str, header: &[&str], right: &[usize], rows: Option<Vec<Vec<String>>>) {
     match rows {
-        None => println!("\n{title}: unknown"),
-        Some(rows) if rows.is_empty() => println!("\n{title}: none"),
+        None => print_wrapped!("\n{title}: unknown"),
+        Some(rows) if rows.is_empty() => print_wrapped!("\n{title}: none"),
         Some(rows) => {
-            println!("\n{title}:");
+            print_wrapped!("\n{title}:");
             let mut section = table::table(header, right);
-            section.add_rows(rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect::<Vec<_>>()));
+            section.add_rows(rows);
             table::print(&section);
         }
     }
@@ -86,4 +108,17 @@ fn scan_row(target: &TargetStatus) -> Vec<String> {
         ]);
     }
     row
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_in_a_wrapped_finding_have_their_own_lines() {
+        let text = "Review: trimtab confirm 7 --list. Approve: trimtab confirm 7 --by NAME";
+        let wrapped = "  - Review:\n      trimtab confirm 7 --list\n    Approve:\n      trimtab confirm 7 --by NAME";
+        assert_eq!(format_finding(text, Width(40)), wrapped);
+        assert_eq!(format_finding(text, Width(usize::MAX)), format!("  - {text}"));
+    }
 }

@@ -95,7 +95,7 @@ pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_al
         text += &format!("\nSkipped: {}; `trimtab audit list` shows each action", counts.join(", "));
     }
     for problem in &tally.problems {
-        text += &format!("\n  {problem}");
+        text += &format!("\n  {}", super::printable(problem));
     }
     text
 }

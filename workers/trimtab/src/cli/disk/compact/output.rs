@@ -1,5 +1,6 @@
 //! Prints the steps of a compaction, and derives the exit code.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use trimtab_events::internal::count;
@@ -8,6 +9,7 @@ use trimtab_target_api::Mode;
 
 use crate::cli::Exit;
 use crate::cli::table::{printable, size};
+use crate::terminal::layout::Width;
 
 pub(super) struct Output {
     json: bool,
@@ -15,11 +17,13 @@ pub(super) struct Output {
     statuses: Vec<StepStatus>,
     /// Whether any bookie has passed its last step.
     has_finished_bookie: bool,
+    /// Each bookie with the warnings that were printed for it.
+    warned: BTreeSet<(String, String)>,
 }
 
 impl Output {
     pub(super) fn new(json: bool, mode: Mode) -> Output {
-        Output { json, mode, statuses: Vec::new(), has_finished_bookie: false }
+        Output { json, mode, statuses: Vec::new(), has_finished_bookie: false, warned: BTreeSet::new() }
     }
 
     pub(super) fn print(&mut self, report: &StepReport) {
@@ -28,7 +32,7 @@ impl Output {
         self.statuses.push(report.status);
         let lines = match self.json {
             true => vec![serde_json::json!(report).to_string()],
-            false => describe(report).iter().map(|line| printable(line)).collect(),
+            false => describe(report, &mut self.warned),
         };
         // A closed pipe must not end the process between two steps. The audit log has the results.
         let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
@@ -38,7 +42,11 @@ impl Output {
         let has = |status| self.statuses.contains(&status);
         if !self.json && self.mode == Mode::DryRun {
             let next = if has(StepStatus::Planned) { " Add --apply to send the planned requests." } else { "" };
-            let _ = writeln!(std::io::stdout(), "\nDry run: nothing was sent.{next}");
+            let _ = writeln!(
+                std::io::stdout(),
+                "\n{}",
+                Width::of_stdout().fill(&format!("Dry run: nothing was sent.{next}"))
+            );
         }
         if has(StepStatus::Failed) {
             Exit::Failed
@@ -52,10 +60,10 @@ impl Output {
     }
 }
 
-fn describe(report: &StepReport) -> Vec<String> {
+fn describe(report: &StepReport, warned: &mut BTreeSet<(String, String)>) -> Vec<String> {
     let earlier = if report.earlier { " (requested earlier)" } else { "" };
     let summary = summarize(report).map(|summary| format!(": {summary}")).unwrap_or_default();
-    let title = format!("{:<8} {} {}{earlier}{summary}", report.status.name(), report.bookie, report.step.name());
+    let title = format!("{} {}{earlier}{summary}", report.bookie, report.step.name());
     let mut details = Vec::new();
     if report.status == StepStatus::Planned {
         details.push(format!("would send {}", report.request));
@@ -66,8 +74,13 @@ fn describe(report: &StepReport) -> Vec<String> {
     details.extend(
         report.reasons.iter().chain(&report.overridden).map(|reason| format!("{}: {}", reason.rule, reason.says)),
     );
-    details.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
-    std::iter::once(title).chain(details.into_iter().map(|line| format!("{:<8} {line}", ""))).collect()
+    let warnings = report.warnings.iter().filter(|warning| warned.insert((report.bookie.clone(), (*warning).clone())));
+    details.extend(warnings.map(|warning| format!("warning: {warning}")));
+    let width = Width::of_stdout();
+    let title = width.wrap(&format!("{:<8} ", report.status.name()), &printable(&title));
+    std::iter::once(title)
+        .chain(details.iter().map(|line| width.fill(&format!("{:9}{}", "", printable(line)))))
+        .collect()
 }
 
 fn summarize(report: &StepReport) -> Option<String> {

@@ -11,6 +11,7 @@ use super::text::{self, Text};
 use crate::cli::Exit;
 use crate::cli::plan::ApplyCommand;
 use crate::cli::table::printable;
+use crate::terminal::layout::Width;
 
 /// The reason codes that the next command overrides, with their flags. It also raises the safety limits.
 const OVERRIDES: [(&str, Option<&str>); 3] =
@@ -25,11 +26,17 @@ pub(super) struct Output {
     codes: BTreeSet<String>,
     /// Whether a step has changed the cluster, or would.
     has_effect: bool,
+    /// Each bookie with the warnings that were printed for it.
+    warned: BTreeSet<(String, String)>,
 }
 
 /// A closed pipe must not end the process between two steps. The audit log has the results.
-fn print_line(line: &str) {
+fn write_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+fn print_line(text: &str) {
+    write_line(&Width::of_stdout().fill(text));
 }
 
 impl Output {
@@ -49,21 +56,25 @@ impl Output {
             self.codes.extend(overridden.iter().map(|reason| reason.rule.to_string()));
         }
         if self.json {
-            return print_line(&serde_json::json!(event).to_string());
+            return write_line(&serde_json::json!(event).to_string());
         }
-        let (first, details) = match text::describe(event, self.applies) {
+        let (prefix, first, mut details) = match text::describe(event, self.applies) {
             Text::Nothing => return,
-            Text::Plain(line) => (line, Vec::new()),
-            Text::Progress(line, details) => (format!("{:13}{line}", ""), details),
+            Text::Plain(line) => (String::new(), line, Vec::new()),
+            Text::Progress(line, details) => (" ".repeat(13), line, details),
             Text::Step(status, title, details) => {
                 if self.steps == 0 {
                     print_line("");
                 }
                 self.steps += 1;
-                (format!("{:>2}. {status:<8} {title}", self.steps), details)
+                (format!("{:>2}. {status:<8} ", self.steps), title, details)
             }
         };
-        print_line(&printable(&first));
+        if let Event::Pass(report) = event {
+            let is_warning = |line: &String| report.warnings.iter().any(|warning| line.ends_with(warning));
+            details.retain(|line| !is_warning(line) || self.warned.insert((report.bookie.clone(), line.clone())));
+        }
+        write_line(&Width::of_stdout().wrap(&prefix, &printable(&first)));
         details.iter().for_each(|line| print_line(&format!("{:15}{}", "", printable(line))));
     }
 
