@@ -9,6 +9,7 @@ pub mod load;
 pub mod orphan_sizes;
 pub mod record;
 pub mod shares;
+pub mod units;
 pub mod v1;
 
 use std::fmt::Display;

@@ -5,6 +5,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::internal::units::show_size;
 use crate::{Outcome, Reason, Status, Verdict};
 
 /// The reason code of what a plan item would free, or of what an action freed.
@@ -138,12 +139,17 @@ impl StorageTotals {
             ("bookie_estimated", self.bookie_estimated.to_string()),
             ("tiered_bytes", self.tiered.to_input()),
         ];
-        let tiered = if self.tiered.bytes > Some(0) { " (counted as deletion requested, not verified)" } else { "" };
-        Reason {
-            rule: code.into(),
-            says: self.describe(&|bytes| format!("{bytes} bytes")) + tiered,
-            inputs: inputs.map(|(name, value)| (name.into(), value.into())).into(),
+        let mut says = match self.bookie.bytes {
+            Some(_) => format!("{} on bookies", self.bookie.describe(self.bookie_estimated, &show_size)),
+            None => "an unknown size on bookies".to_owned(),
+        };
+        if self.tiered.bytes > Some(0) {
+            let size = self.tiered.describe(false, &show_size);
+            says += &format!(", and {size} in tiered storage (counted as deletion requested, not verified)");
+        } else if self.tiered.bytes.is_none() {
+            says += ", and an unknown size in tiered storage";
         }
+        Reason { rule: code.into(), says, inputs: inputs.map(|(name, value)| (name.into(), value.into())).into() }
     }
 
     /// The totals in the reason with this code, if there is one. A missing or malformed figure is unknown.

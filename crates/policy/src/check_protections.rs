@@ -22,10 +22,10 @@ impl Released {
     fn check(&self, rule: Option<&Rule>) -> Result<(), Violation> {
         let Some(rule) = rule else { return Ok(()) };
         if rule.retention_s > Some(0) && self.age_ms < rule.retention_s.map(|seconds| seconds.saturating_mul(1000)) {
-            return Err(Violation(format!("the action releases data within the retention of rule {}", rule.name)));
+            return Err(Violation(format!("the action releases data within the retention of {}", rule.label())));
         }
         if rule.retention_bytes > Some(0) && self.remaining < rule.retention_bytes {
-            return Err(Violation(format!("the action leaves less than the size of rule {}", rule.name)));
+            return Err(Violation(format!("the action leaves less than the size of {}", rule.label())));
         }
         Ok(())
     }

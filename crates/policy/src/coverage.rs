@@ -153,7 +153,7 @@ impl Coverage {
                 continue;
             }
             let subscription = pattern.subscription().map(|name| format!(" with subscription {name:?}"));
-            let what = format!("rule {}: {:?}{}", rule.name, pattern.text(), subscription.unwrap_or_default());
+            let what = format!("rule {}: {:?}{}", rule.short_name(), pattern.text(), subscription.unwrap_or_default());
             if !rule.is_for(&report.target) {
                 if rule.protect.is_some() && self.has(Match::Covered, pattern) {
                     warnings
@@ -187,6 +187,9 @@ impl Coverage {
         for pattern in scope.include.iter().filter_map(unmatched) {
             let glob = pattern.full_path_glob(self.naming(&pattern));
             let advice = match glob == pattern.text() {
+                _ if !pattern.text().contains('*') || pattern.text().starts_with('{') => {
+                    "check the spelling".to_owned()
+                }
                 true => "check the spelling; partitions need a trailing -partition-*".to_owned(),
                 false => format!("write a glob over the full path: {glob:?}"),
             };

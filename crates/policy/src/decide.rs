@@ -4,11 +4,11 @@ mod unknown_last;
 
 use std::borrow::Cow;
 
-use trimtab_events::internal::count;
+use trimtab_events::internal::units::{show_seconds, show_size};
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    Cursor, Decision, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded, Policies,
-    Reason, Retention, Verdict, show_ledgers,
+    Cursor, Decision, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Loaded, Policies, Reason,
+    Retention, Verdict, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
@@ -21,7 +21,7 @@ use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, Ruled, below_min_reclaim, cursors_of, keep, report, skip, unknown};
 use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
-use crate::wording::NOTHING_DUE;
+use crate::wording::{NOTHING_DUE, level_name, show_retention};
 
 /// The results of the rules, from which the decision is built.
 #[derive(Default)]
@@ -220,7 +220,8 @@ fn evaluate_broker_rules(
         found.copies = copies(&after_expiry);
         found.set_freed(&inputs.after, after_expiry);
         let source = if policies.ttl_s.value > 0 { "" } else { ", as a rule specifies," };
-        let message = format!("expiring messages older than {ttl} s{source} frees these ledgers: expire, then trim");
+        let message =
+            format!("expiring messages older than {}{source} lets a trim free these ledgers", show_seconds(ttl));
         found.add_reason(policies, "ttl", message);
         return Ok(Verdict::ExpireThenTrim);
     }
@@ -264,7 +265,7 @@ fn require_known_ledgers(inputs: &TopicInputs<'_>) -> Result<(), Ruled> {
 /// Handles a topic with no ledger past retention: keeps it, or starts the retention time of its last ledger.
 fn evaluate_nothing_due(inputs: &TopicInputs<'_>, policies: &Policies, found: &mut Findings) -> Result<Verdict, Ruled> {
     if inputs.retention.minutes < 0 && inputs.retention.mib < 0 {
-        found.add_reason(policies, "retention", "the topic keeps data forever (no time or size limit)");
+        found.add_reason(policies, "retention", "the topic keeps data forever");
         return Ok(Verdict::Keep);
     }
     if inputs.after.ledgers.is_empty() {
@@ -288,9 +289,9 @@ fn evaluate_nothing_due(inputs: &TopicInputs<'_>, policies: &Policies, found: &m
                 found.dropped = inputs.after.dropped.clone();
                 found.revisit_ms = Some(inputs.now_ms.saturating_add(inputs.retention.minutes.saturating_mul(60_000)));
                 let message = format!(
-                    "only the last ledger ({} bytes) remains, and it is past retention; loading the topic \
+                    "only the last ledger ({}) remains, and it is past retention; loading the topic \
                              restarts its retention time, and a later trim frees it",
-                    only.bytes
+                    show_size(only.bytes)
                 );
                 found.add_reason(policies, "start-clock", message);
                 return Ok(Verdict::StartClock);
@@ -336,13 +337,16 @@ fn holder(inputs: &TopicInputs<'_>, slow: Option<Slowest<'_>>, due: &[i64], free
     Some(cursors::holder(slow.cursor, slow.position, &inputs.after, &held))
 }
 
-fn reason_with_limits(rule: &'static str, message: String, policies: &Policies) -> Reason {
-    let level = |level| match level {
-        Level::Topic => "topic".into(),
-        Level::Namespace => "namespace".into(),
-        Level::Broker => "broker".into(),
-    };
+fn reason_with_limits(rule: &'static str, mut message: String, policies: &Policies) -> Reason {
+    let level = |level| level_name(level).into();
     let (retention, ttl) = (policies.retention, policies.ttl_s);
+    let mut settings = format!(" ({} retention: {}", level_name(retention.level), show_retention(retention.value));
+    if ttl.value > 0 {
+        settings += &format!(", {} TTL: {}", level_name(ttl.level), show_seconds(ttl.value));
+    }
+    // They belong to the first clause, before any name or next step.
+    let clause_end = message.find(", but ").or_else(|| message.find("; ")).unwrap_or(message.len());
+    message.insert_str(clause_end, &(settings + ")"));
     let number = |value: i64| Cow::Owned(value.to_string());
     let limits = [
         ("retention_minutes", number(retention.value.minutes)),
@@ -390,15 +394,15 @@ fn apply_rule_limits(inputs: &TopicInputs<'_>, rule: Option<&Rule>, found: &mut 
     let Some(rule) = rule else { return Ok(()) };
     if rule.action == Action::Report {
         let message = format!(
-            "{:?} sets action = \"report\"; a trim would free {} bytes in ledgers {}",
-            rule.name,
-            found.bytes,
+            "{} sets action = \"report\"; a trim would free {} in ledgers {}",
+            rule.label(),
+            show_size(found.bytes),
             show_ledgers(&found.ledgers)
         );
         return report("rule", message);
     }
     if found.bytes < rule.min_reclaim_bytes {
-        return Err(below_min_reclaim(rule, count(found.bytes, "byte")));
+        return Err(below_min_reclaim(rule, show_size(found.bytes)));
     }
     let own_ttl = broker_ttl(inputs.topic);
     let cursors = cursors_of(inputs.topic)?;
@@ -409,9 +413,9 @@ fn apply_rule_limits(inputs: &TopicInputs<'_>, rule: Option<&Rule>, found: &mut 
     };
     if rule.ttl_s.is_some() && worst_case.len() > found.ledgers.len() {
         let message = format!(
-            "{0:?} sets a ttl that frees only ledgers {2}, but loading the topic would apply the broker's TTL and could \
+            "{0} sets a ttl that frees only ledgers {2}, but loading the topic would apply the broker's TTL and could \
              free {1}",
-            rule.name,
+            rule.label(),
             show_ledgers(&worst_case),
             show_ledgers(&found.ledgers)
         );
@@ -434,13 +438,14 @@ fn apply_rule_limits(inputs: &TopicInputs<'_>, rule: Option<&Rule>, found: &mut 
         inputs.after.ledgers.iter().find(young).map(|ledger| ledger.id)
     }) {
         let message =
-            format!("{:?} keeps ledger {id} longer than the broker's retention, and a trim would free it", rule.name);
+            format!("{} keeps ledger {id} longer than the broker's retention, and a trim would free it", rule.label());
         return keep("rule", message);
     }
     if let Some(bytes) = rule.retention_bytes {
         let rest = inputs.after.bytes() - inputs.after.bytes_of(at_risk);
         if rest < bytes {
-            return keep("rule", format!("{:?} keeps {bytes} bytes, and a trim would leave only {rest}", rule.name));
+            let (size, rest) = (show_size(bytes), show_size(rest));
+            return keep("rule", format!("{} keeps {size}, and a trim would leave only {rest}", rule.label()));
         }
     }
     Ok(())

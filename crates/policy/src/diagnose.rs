@@ -2,6 +2,7 @@
 
 use trimtab_events::internal::count;
 use trimtab_events::internal::load::Acknowledgements;
+use trimtab_events::internal::units::show_size;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
     Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass, Verdict,
@@ -11,7 +12,7 @@ use crate::rules::cursors;
 use crate::rules::exclude::{Ruled, reason};
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT};
-use crate::wording::NOTHING_DUE;
+use crate::wording::{NOTHING_DUE, show_acknowledged};
 
 /// Whether this is a segment of a scalable topic (Pulsar 5).
 pub(crate) fn is_segment(topic: &LedgerCandidate) -> bool {
@@ -93,14 +94,15 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
         CursorKind::Transaction | CursorKind::System => "trimtab never moves a system cursor",
     };
     let due = format!("{} {}", count(ledgers, "ledger"), if ledgers == 1 { "is" } else { "are" });
-    let Holder { cursor, position, .. } = holder;
-    format!("{due} past retention, but cursor {cursor:?} has only acknowledged up to {position}; {next_step}")
+    let (cursor, position) = (&holder.cursor, show_acknowledged(holder.position));
+    format!("{due} past retention, but cursor {cursor:?} has acknowledged {position}; {next_step}")
 }
 
 /// Explains the bytes in a loaded topic's last ledger.
 pub fn describe_open_ledger(bytes: u64) -> Reason {
+    let size = show_size(bytes);
     let message = format!(
-        "{bytes} bytes are in the open ledger, which no trim frees; the broker closes it after \
+        "{size} is in the open ledger, which no trim frees; the broker closes it after \
          managedLedgerMaxLedgerRolloverTimeMinutes (4 hours by default), or when the topic is unloaded"
     );
     Reason { inputs: [("bytes".into(), bytes.to_string().into())].into(), ..reason("open-ledger", message) }
@@ -142,8 +144,8 @@ pub(crate) fn evaluate_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<R
     } else {
         let (bytes, ledgers) = (overdue.bytes(), count(overdue.ids.len(), "ledger"));
         let message = format!(
-            "{bytes} bytes in {ledgers} are past retention, but trimtab does not trim segments of scalable \
-                 topics"
+            "{} in {ledgers} is past retention, but trimtab does not trim segments of scalable topics",
+            show_size(bytes)
         );
         let inputs = [("due_bytes".into(), bytes.to_string().into())].into();
         (Verdict::Report, Reason { inputs, ..reason(SEGMENT, message) })
@@ -164,7 +166,7 @@ pub(crate) fn explain_overdue(
     });
     if topic.class == TopicClass::User && matches!(topic.loaded, Loaded::Unknown { .. }) && !all_held {
         let message =
-            format!("{} bytes are past retention, and the topic may have no broker to trim it", overdue.bytes());
+            format!("{} is past retention, and the topic may have no broker to trim it", show_size(overdue.bytes()));
         reasons.push(reason(OWNER_UNKNOWN, message));
     }
     let (cursor, holder, held) = holder?;

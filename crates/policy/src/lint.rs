@@ -13,7 +13,7 @@ impl Policy {
         let rules = || self.rules.iter().map(|compiled| &compiled.rule);
         let consents = self.load.consents.iter().map(|consent| &consent.rule);
         for rule in rules().chain(consents.filter(|consent| rules().all(|rule| rule != *consent))) {
-            let name = &rule.name;
+            let name = rule.short_name();
             if let Some(target) = rule.target.as_deref().filter(|target| !targets.contains(target)) {
                 warnings.push(format!("rule {name} is unreachable: target {target:?} is not one of {targets:?}"));
             }
@@ -35,8 +35,8 @@ impl Policy {
             // A rule that hides this one contains its first glob.
             let candidates = self.rule_globs.candidates(rule.topics.first().map_or("", String::as_str));
             let mut above = candidates.map_while(|(_, other)| self.rules[..at].get(*other));
-            let (name, earlier) = (&rule.name, &above.find(|one| shadows(one, rule))?.rule.name);
-            Some(format!("rule {name} is unreachable: rule {earlier} always matches first; move {name} above it"))
+            let (name, earlier) = (rule.short_name(), above.find(|one| shadows(one, rule))?.rule.short_name());
+            Some(format!("rule {name} is unreachable: rule {earlier} always matches first; move rule {name} above it"))
         };
         self.rules.iter().enumerate().filter_map(warning).collect()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trimtab_events::internal::units::{show_seconds, show_size};
 use trimtab_events::internal::{CURSOR_LEDGER, count};
 use trimtab_events::{
     Decision, DeleteOrphan, Evidence, GuardKind, LedgerContent, LedgerOwner, LedgerStage, Marks, OrphanCandidate,
@@ -36,6 +37,9 @@ pub fn decide_orphan(ledger: &OrphanCandidate, policy: &Policy, context: &Contex
     });
     let bytes = ledger.content.present().and_then(|content| content.bytes).filter(|bytes| *bytes >= 0);
     if !acts {
+        let size = bytes.map_or("size unknown".to_owned(), show_size);
+        let topic = ledger.owner().map(|owner| &owner.topic).filter(|topic| !reason.says.contains(*topic));
+        reason.says += &topic.map_or_else(|| format!(" ({size})"), |topic| format!(" ({size}, from {topic})"));
         reason.inputs.insert("size_bytes".into(), bytes.map_or(UNKNOWN.into(), |bytes| bytes.to_string().into()));
     }
     Decision {
@@ -87,10 +91,10 @@ fn evaluate(
     require_known_guards(ledger, rules)?;
     require_observations(ledger, rules, context)?;
     let message = format!(
-        "no metadata references this ledger ({}); bookies drop its data within {} s of the deletion, and \
+        "no metadata references this ledger ({}); bookies drop its data within {} of the deletion, and \
              `trimtab undo` works only until then",
         describe_content(owner),
-        rules.gc_wait_s
+        show_seconds(rules.gc_wait_s)
     );
     let mut reason = reason("orphan", message);
     reason.inputs.insert("sightings".into(), (ledger.sightings.len() + 1).to_string().into());
@@ -212,7 +216,10 @@ fn require_min_age(ledger: &OrphanCandidate, rules: &OrphanRules, now_ms: i64) -
     let newest = times.into_iter().chain([ledger.clock.written_after_ms]).max().unwrap_or(now);
     let age_s = (now - newest) / 1000;
     if age_s < rules.min_age_s {
-        return keep("too-young", format!("the ledger was written {age_s} s ago and may still be in creation"));
+        return keep(
+            "too-young",
+            format!("the ledger was written {} ago and may still be in creation", show_seconds(age_s)),
+        );
     }
     Ok(())
 }
@@ -262,14 +269,14 @@ fn require_unprotected(
     let age_s = agreed_now(ledger, context.now_ms).saturating_sub(written_ms) / 1000;
     match rule {
         Some(rule) if rule.retention_s.is_some_and(|retention_s| age_s <= retention_s) => {
-            keep("rule", format!("the ledger is {age_s} s old, within the retention of {:?}", rule.name))
+            keep("rule", format!("the ledger is {} old, within the retention of {}", show_seconds(age_s), rule.label()))
         }
         Some(rule) if rule.retention_bytes > Some(0) => {
-            keep("rule", format!("{:?} sets a size, and an orphan scan does not know the topic's size", rule.name))
+            keep("rule", format!("{} sets a size, and an orphan scan does not know the topic's size", rule.label()))
         }
         Some(rule) if rule.action == Action::Report => report(
             "rule",
-            format!("{:?} sets action = \"report\"; remove that setting to delete the ledger", rule.name),
+            format!("{} sets action = \"report\"; remove that setting to delete the ledger", rule.label()),
         ),
         _ => Ok(()),
     }
@@ -361,7 +368,11 @@ fn require_observations(ledger: &OrphanCandidate, rules: &OrphanRules, context: 
     if waited_s < rules.grace_s {
         return keep(
             "sightings",
-            format!("first observed as unreferenced {waited_s} s ago; the grace period is {} s", rules.grace_s),
+            format!(
+                "first observed as unreferenced {} ago; the grace period is {}",
+                show_seconds(waited_s),
+                show_seconds(rules.grace_s)
+            ),
         );
     }
     Ok(())

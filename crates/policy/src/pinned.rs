@@ -49,7 +49,7 @@ fn keeps_backlog(
         let shared = policy.topic_rule(context.target, topic, None).unwrap_or_default();
         let keeps_more = rule.retention_s > shared.retention_s.max(Some(ttl_s))
             || rule.retention_bytes > shared.retention_bytes.max(Some(0));
-        let limit = || reason("rule", format!("{:?} sets a retention or size", rule.name));
+        let limit = || reason("rule", format!("{} sets a retention or size", rule.label()));
         kept_by(Some(&rule)).or_else(|| keeps_more.then(limit))
     })
 }
@@ -132,7 +132,7 @@ pub fn forbids_loading(topic: &LedgerCandidate, policy: &Policy, context: &Conte
         holds.reason(name).or_else(|| {
             let rule = policy.topic_rule(context.target, topic, name)?;
             let keeps = matches!(rule.action, Action::Keep | Action::Report) || rule.retains() || rule.ttl_s.is_some();
-            keeps.then(|| reason("rule", format!("{:?} limits what may be deleted", rule.name)))
+            keeps.then(|| reason("rule", format!("{} limits what may be deleted", rule.label())))
         })
     })
 }

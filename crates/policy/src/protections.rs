@@ -45,7 +45,7 @@ impl Hold<'_> {
         let message = match self.source {
             Source::List => format!("matches {text:?} in the protect list"),
             Source::Exclusion => format!("excluded by {text:?}"),
-            Source::Rule(rule, protect) => format!("{} protects this resource with rule {}", protect.by, rule.name),
+            Source::Rule(rule, protect) => format!("{} protects this resource with {}", protect.by, rule.label()),
             Source::Store(protection) => format!("{} protects {text:?}", protection.by.escape_debug()),
         };
         reason(PROTECTED, message)
@@ -148,5 +148,5 @@ impl Policy {
 /// The reason for a rule with `action = "keep"`.
 pub(crate) fn kept_by(rule: Option<&Rule>) -> Option<Reason> {
     let rule = rule.filter(|rule| rule.action == Action::Keep)?;
-    Some(reason("rule", format!("{:?} sets action = \"keep\"", rule.name)))
+    Some(reason("rule", format!("{} sets action = \"keep\"", rule.label())))
 }

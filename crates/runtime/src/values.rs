@@ -157,12 +157,7 @@ pub fn parse_count(text: &str, unit: Unit) -> Result<i64, String> {
 
 /// Formats a size for display, such as `1.5 GiB`.
 pub fn show_bytes(bytes: i64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
+    trimtab_events::internal::units::show_size(bytes)
 }
 
 #[cfg(test)]

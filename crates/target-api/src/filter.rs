@@ -1,11 +1,14 @@
 //! The `include` and `exclude` lists of a scope, for every target.
 
+mod inclusion;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use globset::{GlobBuilder, GlobMatcher};
 use trimtab_events::Scope;
-use trimtab_events::names::{Naming, Pattern, PatternSet};
+use trimtab_events::names::{Pattern, PatternSet};
+
+use self::inclusion::Inclusion;
 
 /// The inclusions and exclusions that have matched a resource of one inventory.
 #[derive(Debug, Clone, Default)]
@@ -23,10 +26,10 @@ impl FilterMatches {
     }
 }
 
-/// An exclusion covers everything below its name. An inclusion selects data for deletion, so it must match a full path.
+/// An exclusion covers everything below its name. An inclusion selects data for deletion, so it matches more strictly.
 #[derive(Debug, Clone)]
 pub struct NameFilter {
-    include: Vec<GlobMatcher>,
+    include: Vec<Inclusion>,
     exclude: PatternSet<()>,
     /// Records the patterns that have matched.
     pub matches: FilterMatches,
@@ -38,12 +41,7 @@ impl NameFilter {
     /// # Errors
     /// A message that names the invalid pattern.
     pub fn new(scope: &Scope) -> Result<NameFilter, String> {
-        let mut include = Vec::new();
-        for text in &scope.include {
-            Pattern::parse(text).map_err(|e| e.to_string())?;
-            let glob = GlobBuilder::new(text).literal_separator(true).build();
-            include.push(glob.map_err(|e| format!("glob {text:?} is not valid: {e}"))?.compile_matcher());
-        }
+        let include = scope.include.iter().map(|text| Inclusion::parse(text)).collect::<Result<_, _>>()?;
         let exclude: Result<_, _> =
             scope.exclude.iter().map(|text| Pattern::parse(text).map(|one| (one, ()))).collect();
         let exclude = PatternSet::new(exclude.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
@@ -57,11 +55,15 @@ impl NameFilter {
 
     /// Whether a topic or stream is read. The policy enforces exclusions of single subscriptions and ledgers.
     pub fn admits(&self, subject: &str) -> bool {
-        let mut admitted = self.include.is_empty();
-        for glob in self.include.iter().filter(|glob| glob.is_match(Naming::split(subject).1)) {
-            self.matches.insert(glob.glob().glob());
-            admitted = true;
-        }
+        self.apply_exclusions(subject, self.include.is_empty() || self.includes(subject))
+    }
+
+    pub(crate) fn includes(&self, subject: &str) -> bool {
+        let selecting = self.include.iter().filter(|one| one.selects(subject));
+        selecting.inspect(|one| self.matches.insert(one.pattern.text())).count() > 0
+    }
+
+    pub(crate) fn apply_exclusions(&self, subject: &str, mut admitted: bool) -> bool {
         for (pattern, ()) in self.exclude.matching(subject, &[]) {
             if pattern.subscription().is_none() {
                 self.matches.insert(pattern.text());

@@ -11,6 +11,7 @@ mod fixture;
 mod fuzz;
 mod layering;
 mod policy;
+mod printed_names;
 mod run_mirror;
 mod run_report;
 mod schemas;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use trimtab_events::internal::NameFilter;
 use trimtab_events::{Reason, STORAGE, Status};
 use trimtab_runtime::internal::audit::{AuditEvent, compaction_of, target_of};
 use trimtab_runtime::journal::{self, JournalError, Record};
@@ -40,7 +41,7 @@ pub struct Action {
     pub is_compaction: bool,
 }
 
-/// The actions whose subject contains `text`, in the order in which they started.
+/// The actions whose subject contains `text` or is covered by it as a name, in the order in which they started.
 pub fn list_actions(files: &[PathBuf], text: &str) -> Result<Vec<Action>, JournalError> {
     list_actions_inspecting(files, text, |_| {})
 }
@@ -51,6 +52,8 @@ pub fn list_actions_inspecting(
     text: &str,
     mut inspect: impl FnMut(&Record),
 ) -> Result<Vec<Action>, JournalError> {
+    let name = NameFilter::parse(text).ok();
+    let is_wanted = |subject: &str| subject.contains(text) || name.as_ref().is_some_and(|name| name.matches(subject));
     let (mut by_id, mut moves) = (BTreeMap::new(), Moves::default());
     for file in files {
         journal::read(file, |record| {
@@ -58,7 +61,7 @@ pub fn list_actions_inspecting(
             // A move can depend on others, whose subjects do not contain `text`.
             moves.add(&record);
             let scan = match AuditEvent::of(&record) {
-                _ if !record.subject.contains(text) => return,
+                _ if !is_wanted(&record.subject) => return,
                 event @ (AuditEvent::Intent(_) | AuditEvent::Outcome(_)) => event.scan().unwrap_or_default().to_owned(),
                 // A recovery has one record per partition.
                 AuditEvent::Recovery(recovery) => format!("{}{}", recovery.lane(), record.subject),

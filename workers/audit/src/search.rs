@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use trimtab_events::Status;
+use trimtab_events::internal::NameFilter;
 use trimtab_events::names::Naming;
 use trimtab_runtime::internal::audit::{AuditEvent, received_of};
 use trimtab_runtime::journal::{self, JournalError, Record, RecordKind};
@@ -85,7 +86,7 @@ fn in_order(selected: Selected) -> Vec<Record> {
 }
 
 /// The records with this id, trace id or subject. A subject needs no scheme. That of a request, scan or plan also
-/// selects the actions that it led to, and their causes.
+/// selects the actions that it led to, and their causes. A name without records of its own selects what it covers.
 ///
 /// Reads the logs up to three times, so that only links are held for other scans.
 pub fn find_records(files: &[PathBuf], name: &str) -> Result<Found, JournalError> {
@@ -105,6 +106,12 @@ pub fn find_records(files: &[PathBuf], name: &str) -> Result<Found, JournalError
         }
         has_id || record.subject == name || Naming::split(&record.subject).1 == name
     })?;
+    // A protection is recorded as it was spelled, so it does not show that the name is exact.
+    if found.values().all(|record| record.kind == RecordKind::Protect)
+        && let Ok(filter) = NameFilter::parse(name)
+    {
+        found.extend(select(files, |record| !record.subject.is_empty() && filter.matches(&record.subject))?);
+    }
     let scans = later.reach(scans);
     if !scans.is_empty() {
         let follows =

@@ -9,6 +9,7 @@ use axum::response::Redirect;
 use serde_json::{Value, json};
 use trimtab_bus::Published;
 use trimtab_events::Protection;
+use trimtab_events::names::{Naming, Pattern};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
@@ -21,6 +22,7 @@ use super::{Console, HttpError};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::internal::scans::{Confirmation, Unconfirmable};
+use trimtab_state::internal::{NameCheck, check_name};
 use trimtab_state::protections::ProtectionService;
 
 type FormResult = Result<Redirect, HttpError>;
@@ -181,13 +183,16 @@ pub(super) async fn protect(Caller(console, user): Caller, fields: Fields) -> Fo
     if until_ms.is_some_and(|until| until <= console.parts.clock.now_ms()) {
         return Err(HttpError::bad_request("until is in the past; enter the last day of the protection"));
     }
-    let subject = fields.required("subject")?.trim().to_owned();
+    let subject = fields.required("subject")?.trim();
+    let subject = if remove { subject.to_owned() } else { qualify_name(&console, subject).await? };
     let exists =
         console.parts.activity.protections().await?.iter().any(|protection| protection.subject.trim() == subject);
     let protection = Protection { subject, by: user.name.clone(), until_ms };
     // Removing a protection twice is not an error.
     if !remove || exists {
-        check_protection_target(&console, &protection.subject, remove).await?;
+        if remove {
+            check_removal_target(&console, &protection.subject).await?;
+        }
         ProtectionService::new(console.parts.activity.clone(), console.parts.journal.clone())
             .apply(&protection, remove)
             .await?;
@@ -200,31 +205,41 @@ pub(super) async fn protect(Caller(console, user): Caller, fields: Fields) -> Fo
     Ok(console.redirect_to(&format!("/marks?done={done}")))
 }
 
-/// With several targets, refuses a change to a protection that also applies to another target.
-async fn check_protection_target(console: &Console, subject: &str, remove: bool) -> Result<(), HttpError> {
-    let Some(TargetFilter { target, cluster }) = &console.filter else { return Ok(()) };
-    if !remove && !console.terms.accepts_name(subject) {
-        let example = console.terms.example_name();
-        let message = format!("{subject:?} was not protected: target {target} has names like {example}");
-        return Err(HttpError::bad_request(message));
-    }
-    let is_shared = !subject.contains("://")
-        || (remove && {
-            let stored = console.parts.activity.all_protections().await?;
-            !stored.iter().any(|one| one.target == *cluster && one.protection.subject.trim() == subject)
-        });
-    let message = match (is_shared, remove) {
-        (false, _) => return Ok(()),
-        (true, false) => format!(
-            "{subject:?} was not protected: a name without a scheme applies to all targets. To protect it in target \
-             {target}, write it like {}",
-            console.terms.example_name()
-        ),
-        (true, true) => format!(
-            "the protection of {subject:?} also applies to other targets; remove it with `trimtab protect --remove`"
-        ),
+/// With several targets, adds this target's scheme, without which a protection would apply to all of them.
+async fn qualify_name(console: &Console, subject: &str) -> Result<String, HttpError> {
+    let (Some(TargetFilter { target, .. }), example) = (&console.filter, console.terms.example_name()) else {
+        return Ok(subject.to_owned());
     };
-    Err(HttpError::bad_request(message))
+    let refuse = |why: String| Err(HttpError::bad_request(format!("{subject:?} was not protected: {why}")));
+    if !console.terms.accepts_name(subject) {
+        return refuse(format!("target {target} has names like {example}"));
+    }
+    // A scheme turns some of these checks off.
+    let pattern = Pattern::parse_strict(subject).map_err(|e| HttpError::bad_request(e.to_string()))?;
+    let naming = Naming::split(&example).0.filter(|_| !subject.contains("://") && !pattern.names_ledgers());
+    let Some(naming) = naming else { return Ok(subject.to_owned()) };
+    let qualified = format!("{}{subject}", naming.scheme());
+    // The name may be meant for a target of another system.
+    if pattern.naming().is_none()
+        && let Some(inventory) = console.plan_runner.inventory()
+        && check_name(inventory, &qualified).await == NameCheck::NoMatch
+    {
+        return refuse(format!("it matches nothing in target {target}. To protect it there anyway, enter {qualified}"));
+    }
+    Ok(qualified)
+}
+
+/// With several targets, refuses to remove a protection that also applies to another target.
+async fn check_removal_target(console: &Console, subject: &str) -> Result<(), HttpError> {
+    let Some(TargetFilter { cluster, .. }) = &console.filter else { return Ok(()) };
+    let stored = console.parts.activity.all_protections().await?;
+    let is_own = stored.iter().any(|one| one.target == *cluster && one.protection.subject.trim() == subject);
+    if is_own && subject.contains("://") {
+        return Ok(());
+    }
+    Err(HttpError::bad_request(format!(
+        "the protection of {subject:?} also applies to other targets; remove it with `trimtab protect --remove`"
+    )))
 }
 
 /// With several targets, refuses a change to the dead letter of another target.

@@ -72,7 +72,7 @@ pub(super) fn evaluate(
         let known = AfterLoad::of(list, &LastLedger::Open);
         let rest = known.bytes() - known.bytes_of(&most.ledgers);
         if worst.is_err() || most.ledgers.contains(&last) || Some(rest) < rule.retention_bytes {
-            return Err(undecided(topic, &format!("whether a trim frees data that {:?} keeps", rule.name)));
+            return Err(undecided(topic, &format!("whether a trim frees data that {} keeps", rule.label())));
         }
     }
     // Without a cursor, nothing shows that an earlier action has left an empty ledger, so each scan would repeat it.

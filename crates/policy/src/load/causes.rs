@@ -3,6 +3,7 @@
 use std::fmt;
 
 use trimtab_events::internal::load::{Basis, Inactivity, LoadFacts, LoadPolicies, Quota};
+use trimtab_events::internal::units::{show_seconds, show_size};
 use trimtab_events::{Cursor, CursorKind, LedgerCandidate, Retention};
 
 /// Why a broker may remove data.
@@ -51,12 +52,10 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Retention(Retention { minutes, mib: ..0 }) => write!(f, "the retention of {minutes} min"),
-            Cause::Retention(Retention { minutes: ..0, mib }) => write!(f, "the retention of {mib} MiB"),
-            Cause::Retention(Retention { minutes, mib }) => write!(f, "the retention of {minutes} min and {mib} MiB"),
-            Cause::Ttl(seconds) => write!(f, "the TTL of {seconds} s"),
-            Cause::SizeQuota(bytes) => write!(f, "the evicting backlog quota of {bytes} bytes"),
-            Cause::AgeQuota(seconds) => write!(f, "the evicting backlog quota of {seconds} s"),
+            Cause::Retention(retention) => write!(f, "the retention of {}", crate::wording::show_retention(*retention)),
+            Cause::Ttl(seconds) => write!(f, "the TTL of {}", show_seconds(*seconds)),
+            Cause::SizeQuota(bytes) => write!(f, "the evicting backlog quota of {}", show_size(*bytes)),
+            Cause::AgeQuota(seconds) => write!(f, "the evicting backlog quota of {}", show_seconds(*seconds)),
             Cause::SubscriptionExpiration => f.write_str("the subscription expiration"),
             Cause::Inactivity(_) => f.write_str("the deletion of inactive topics"),
             Cause::Compaction => f.write_str("compaction"),

@@ -68,7 +68,7 @@ pub fn check_load(
     let age_s = |info| close_time_of(topic, info).map_or(0, |closed| now_ms.saturating_sub(closed).max(0) / 1000);
     let are_old = ledgers().filter(|info| info.id <= last).all(|info| Some(age_s(info)) >= rule.retention_s);
     require(are_old && Some(left) >= rule.retention_bytes, || {
-        format!("the broker may delete ledgers that rule {} keeps", rule.name)
+        format!("the broker may delete ledgers that {} keeps", rule.label())
     })
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use trimtab_events::internal::count;
 use trimtab_events::internal::load::{Basis, DEDUP_CURSOR, LoadEffects, LoadFacts};
+use trimtab_events::internal::units::show_size;
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
 use super::causes::{self, Cause};
@@ -238,7 +239,7 @@ pub fn describe(effects: &LoadEffects) -> String {
             let size = if effects.bytes == 0 {
                 "size unknown".to_owned()
             } else {
-                format!("at least {} bytes", effects.bytes)
+                format!("at least {}", show_size(effects.bytes))
             };
             format!("delete {} up to ledger {id} ({size})", count(effects.ledgers, "more ledger"))
         }),

@@ -53,7 +53,7 @@ impl Kept {
             return everything(reason(PROTECTED, "a protected ledger may belong to it"));
         }
         let rule = policy.topic_rule(at.target, topic, cursor)?;
-        let why = reason("rule", format!("{:?} limits what may be deleted", rule.name));
+        let why = reason("rule", format!("{} limits what may be deleted", rule.label()));
         let shared = policy.topic_rule(at.target, topic, None).unwrap_or_default();
         // For a single subscription, `report` only withholds trimtab's own moves.
         if rule.action == Action::Keep || matches!(shared.action, Action::Keep | Action::Report) {

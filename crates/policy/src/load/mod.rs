@@ -11,8 +11,8 @@ mod kept;
 mod unmodelled;
 mod wake;
 
-use trimtab_events::internal::count;
 use trimtab_events::internal::load::{LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
+use trimtab_events::internal::units::show_size;
 use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, TopicState, Verdict};
 
 pub use self::advice::describe as describe_threats;
@@ -84,7 +84,7 @@ pub fn admit(
         Ok(effects) if effects == LoadEffects::default() || decision.verdict == Verdict::Mark => {}
         Ok(effects) => decision.reasons.push(effects.to_reason(effects::describe(&effects))),
         Err((verdict, why)) => {
-            let size = format!("the {} would free {}", decision.verdict, count(decision.bytes, "byte"));
+            let size = format!("the {} would free {}", decision.verdict, show_size(decision.bytes));
             withdraw(decision, verdict, vec![with_size(why, &size)]);
         }
     }
@@ -113,7 +113,7 @@ pub fn explain_unread(
 pub fn report_left_over(decision: &mut Decision, topic: &LedgerCandidate, why: &Reason) {
     let is_kept = crate::protection_of(decision.verdict, &decision.reasons).is_some();
     if topic.class == TopicClass::User && topic.ledgers.present().is_some() && !is_kept {
-        let size = format!("the topic has at least {}", count(TopicState::of_topic(topic).bytes, "byte"));
+        let size = format!("the topic has at least {}", show_size(TopicState::of_topic(topic).bytes));
         withdraw(decision, Verdict::Report, vec![with_size(reason(UNSAFE_LOAD, &why.says), &size)]);
     }
 }

@@ -1,6 +1,7 @@
 //! Excludes topics that are not user topics, and topics with unknown facts, from further evaluation.
 
 use trimtab_events::internal::count;
+use trimtab_events::internal::units::show_size;
 use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{Cursor, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict};
 
@@ -99,11 +100,8 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
 
 /// The verdict for an action that would free less than the rule's `min_reclaim`.
 pub(crate) fn below_min_reclaim(rule: &Rule, freed: String) -> Ruled {
-    let (name, minimum) = (&rule.name, count(rule.min_reclaim_bytes, "byte"));
-    (
-        Verdict::Keep,
-        reason("rule", format!("{name:?} sets min_reclaim to {minimum}, and the action would free {freed}")),
-    )
+    let (name, minimum) = (rule.label(), show_size(rule.min_reclaim_bytes));
+    (Verdict::Keep, reason("rule", format!("{name} sets min_reclaim to {minimum}, and the action would free {freed}")))
 }
 
 pub(crate) fn policies_unknown(setting: &str, why: &str) -> Ruled {

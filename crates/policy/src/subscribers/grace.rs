@@ -1,5 +1,6 @@
 //! The grace period between marking a stale subscriber and acting on it.
 
+use trimtab_events::internal::units::show_seconds;
 use trimtab_events::{Consume, Subscriber, Verdict};
 
 use super::Evaluation;
@@ -16,14 +17,14 @@ pub(super) fn grace_verdict(
     match grace_state(subscriber, rule, now_ms) {
         Grace::Unmarked(grace_s) => {
             let message = format!(
-                "a grace period of {grace_s} s starts; a later scan proposes the action if the subscriber stays idle"
+                "a grace period of {} starts; a later scan proposes the action unless there is activity",
+                show_seconds(grace_s)
             );
             Some(Evaluation { consume: Some(consume()), ..(Verdict::Mark, reason("mark", message)).into() })
         }
         Grace::Until(at_ms) => {
-            let left_s = at_ms.saturating_sub(now_ms) / 1000;
-            let message =
-                format!("marked as stale; the action may run in {left_s} s unless there is activity before then");
+            let left = show_seconds(at_ms.saturating_sub(now_ms) / 1000);
+            let message = format!("marked as stale; the action may run in {left} unless there is activity before then");
             Some(Evaluation::from((Verdict::Keep, reason("grace", message))))
         }
         Grace::Over => None,

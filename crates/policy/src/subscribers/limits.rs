@@ -9,7 +9,7 @@ use crate::rules::exclude::{Ruled, reason, unknown};
 use crate::rules::retention::AfterLoad;
 
 pub(super) fn retained(rule: &Rule, detail: &str) -> Ruled {
-    (Verdict::Keep, reason("rule", format!("the retention or size of {:?} keeps the backlog{detail}", rule.name)))
+    (Verdict::Keep, reason("rule", format!("the retention or size of {} keeps the backlog{detail}", rule.label())))
 }
 
 const DELETE: &str = ": deleting the subscriber would release all of it; action = \"reclaim\" releases the older part";
@@ -58,7 +58,7 @@ pub(super) fn jetstream(stream: &JetStreamStream, floor: u64, rule: &Rule) -> Re
     let mut bound = size_bound(stream, rule);
     if let Some(seconds) = rule.retention_s.filter(|seconds| *seconds > 0) {
         let Some(aged) = stream.aged.filter(|aged| aged.age_s >= seconds) else {
-            let message = format!("rule {} sets a retention, and the age of the messages is unknown", rule.name);
+            let message = format!("{} sets a retention, and the age of the messages is unknown", rule.label());
             return Err(unknown(message));
         };
         bound = bound.min(aged.first_younger.saturating_sub(1));

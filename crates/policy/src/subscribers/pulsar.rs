@@ -173,9 +173,10 @@ fn predict_freed(
         Some((cursor, _)) if !due.is_empty() => {
             let position = cursor.mark_delete.present().copied().unwrap_or(Position { ledger: -1, entry: -1 });
             let message = format!(
-                "cursor {:?} is at {position}, so moving this subscription would discard its backlog and free \
+                "cursor {:?} has acknowledged {}, so moving this subscription would discard its backlog and free \
                      nothing",
-                cursor.name
+                cursor.name,
+                crate::wording::show_acknowledged(position)
             );
             let holder = crate::rules::cursors::holder(cursor, position, &after, &due);
             Prediction::refused((Verdict::Blocked, reason("pinned-by-other", message)), Some(holder))

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use trimtab_events::internal::count;
+use trimtab_events::internal::units::show_seconds;
 use trimtab_events::{
     Evidence, History, Level, Log, Partition, Reason, Stale, Subscriber, SubscriberCandidate, SubscriberClass, Verdict,
 };
@@ -88,10 +89,10 @@ fn idle_limit(subscriber: &Subscriber, level: Option<Level>, rule: Option<&Rule>
     match (own, asked) {
         (None, None) => None,
         (Some(own), None) => Some((own, setting.to_owned())),
-        (_, Some((asked, rule))) if rule.overrides => Some((asked, format!("rule {}", rule.name))),
+        (_, Some((asked, rule))) if rule.overrides => Some((asked, rule.label())),
         (_, Some(_)) if never => None,
         (Some(own), Some((asked, _))) if own >= asked => Some((own, setting.to_owned())),
-        (_, Some((asked, rule))) => Some((asked, format!("rule {}", rule.name))),
+        (_, Some((asked, rule))) => Some((asked, rule.label())),
     }
 }
 
@@ -146,10 +147,11 @@ pub(super) fn require_stale<'a>(
         return keep("activity", "the last activity has an invalid or future timestamp; check the clocks");
     }
     let idle_s = now.saturating_sub(history.since_ms) / 1000;
+    let (idle, limit) = (show_seconds(idle_s), show_seconds(limit_s));
     if idle_s <= limit_s && !mutant!(IgnoreIdleTime) {
-        return keep("activity", format!("idle for {idle_s} s, within the limit of {limit_s} s from {source}"));
+        return keep("activity", format!("idle for {idle}, within the limit of {limit} from {source}"));
     }
-    let mut why = reason(STALE, format!("idle for {idle_s} s ({basis}), over the limit of {limit_s} s from {source}"));
+    let mut why = reason(STALE, format!("idle for {idle} ({basis}), over the limit of {limit} from {source}"));
     why.inputs = [
         ("idle_since_ms", history.since_ms.to_string()),
         ("sightings", history.sightings.to_string()),

@@ -1,6 +1,6 @@
 //! Assigns verdicts to the stale subscribers of a Pulsar or Hedwig topic, which free data only together.
 
-use trimtab_events::internal::count;
+use trimtab_events::internal::units::show_size;
 use trimtab_events::{Consume, Holder, Log, Position, Reason, Stale, SubscriberCandidate, Verdict, show_ledgers};
 
 use super::grace::{Grace, grace_period_s, grace_state, grace_verdict};
@@ -68,10 +68,10 @@ pub(super) fn assign_verdicts<'a>(
         let ledgers = show_ledgers(&found.ledgers);
         let freed = match log.log {
             Log::Hedwig(_) => format!("ledgers (size unknown): {ledgers}"),
-            _ => format!("{} bytes in ledgers {ledgers}", found.bytes),
+            _ => format!("{} in ledgers {ledgers}", show_size(found.bytes)),
         };
-        let name = candidate.rule.map_or("", |rule| &rule.name);
-        let message = format!("{name:?} sets action = \"report\"; moving the subscriber would free {freed}");
+        let name = candidate.rule.map(Rule::label).unwrap_or_default();
+        let message = format!("{name} sets action = \"report\"; moving the subscriber would free {freed}");
         let mut one = Evaluation::from((Verdict::Report, reason("rule", message)));
         one.reasons.push(candidate.why.clone());
         results[candidate.index] = one;
@@ -92,13 +92,13 @@ pub(super) fn assign_verdicts<'a>(
         } else if let Some(rule) = candidate.rule.filter(|rule| with_all.bytes < rule.min_reclaim_bytes) {
             Evaluation::from(match log.log {
                 Log::Hedwig(_) => {
-                    let name = &rule.name;
+                    let name = rule.label();
                     let message = format!(
-                        "{name:?} sets min_reclaim, which is never met because Hedwig records no sizes; remove it"
+                        "{name} sets min_reclaim, which is never met because Hedwig records no sizes; remove it"
                     );
                     (Verdict::Keep, reason("rule", message))
                 }
-                _ => below_min_reclaim(rule, count(with_all.bytes, "byte")),
+                _ => below_min_reclaim(rule, show_size(with_all.bytes)),
             })
         } else if let Some(deferred) = grace_verdict(subscriber, candidate.rule, context.now_ms, || Consume {
             stale: names(&all),

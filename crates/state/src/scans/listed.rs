@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use trimtab_events::internal::count;
 use trimtab_events::internal::load::LoadEffects;
+use trimtab_events::internal::units::show_seconds;
 use trimtab_events::{Decision, Expire, Position, Verdict};
 use trimtab_policy::internal::load::describe_effects;
 use trimtab_runtime::internal::systems::{HEDWIG, JETSTREAM, Profile};
@@ -88,8 +89,10 @@ impl ListedAction {
             (_, None) => self.last_ledger.map(|last| format!("ledgers up to {last}")),
         };
         let copies = self.last_offloaded_copy.map(|last| format!("bookie copies of offloaded ledgers up to {last}"));
-        let expired =
-            self.expire.iter().map(|one| format!("messages of {} older than {} s", one.subscription, one.ttl_s));
+        let expired = self
+            .expire
+            .iter()
+            .map(|one| format!("messages of {} older than {}", one.subscription, show_seconds(one.ttl_s)));
         let effects = self.side_effects.as_ref().map(describe_effects);
         main.into_iter().chain(copies).chain(expired).chain(effects).collect::<Vec<_>>().join("; ")
     }

@@ -115,11 +115,27 @@ impl ScopeFilter {
 
     /// Whether the scope includes this topic, given that it includes the topic's namespace.
     pub fn topic(&self, name: &TopicName) -> bool {
-        let wanted =
-            self.topic.as_ref().is_none_or(|topic| {
-                topic.local == name.local || (topic.partition.is_none() && topic.local == name.base())
-            }) && (self.names.is_empty() || self.names.contains(&name.subject()));
-        wanted && (self.filter.is_empty() || self.filter.admits(&name.subject()))
+        self.names_topic(name) && (self.filter.is_empty() || self.filter.admits(&name.subject()))
+    }
+
+    /// Whether the scope includes an unreferenced ledger, by its ID or by its topic. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub fn ledger(&self, subject: &str, owner: Option<&TopicName>) -> bool {
+        let Some(name) = owner else {
+            return self.tenant.is_none() && self.named_shards().is_none() && self.filter.includes(subject);
+        };
+        if !self.shard(&name.namespace) {
+            return false;
+        }
+        let by_id = self.names_topic(name) && self.filter.includes(subject);
+        self.topic(name) || (by_id && self.filter.apply_exclusions(&name.subject(), true))
+    }
+
+    fn names_topic(&self, name: &TopicName) -> bool {
+        self.topic
+            .as_ref()
+            .is_none_or(|topic| topic.local == name.local || (topic.partition.is_none() && topic.local == name.base()))
+            && (self.names.is_empty() || self.names.contains(&name.subject()))
     }
 }
 

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
+use trimtab_events::internal::units::show_seconds;
 use trimtab_events::{Candidate, Decision, OrphanCandidate, Verdict};
 
 use super::guards::{conditions, first_changed, is_referenced};
@@ -161,10 +162,11 @@ impl LedgerAct {
         match answer {
             Answer::Done => Ok(Effect {
                 notes: vec![format!(
-                    "the ledger's metadata was deleted; bookies drop its data within {} s, possibly at once, \
+                    "the ledger's metadata was deleted; bookies drop its data within {}, possibly at once, \
                          and until then `trimtab undo {}` restores it; disk space is freed later, when the bookies \
                          compact their entry logs",
-                    decided.collected_within_s, decision.id
+                    show_seconds(decided.collected_within_s),
+                    decision.id
                 )],
                 ..Effect::default()
             }),
@@ -203,8 +205,10 @@ impl LedgerAct {
             return skipped(
                 "collected",
                 format!(
-                    "the ledger was deleted {elapsed_s} s ago and bookies drop its data within {within_s} s; \
-                         restoring metadata without data would create an unreadable ledger"
+                    "the ledger was deleted {} ago and bookies drop its data within {}; \
+                         restoring metadata without data would create an unreadable ledger",
+                    show_seconds(elapsed_s),
+                    show_seconds(within_s)
                 ),
             );
         }
@@ -215,8 +219,9 @@ impl LedgerAct {
         match self.zk()?.get_synced(&saved.path).await? {
             Some((now, _)) if now == value => Ok(Effect {
                 notes: vec![format!(
-                    "the ledger's metadata was restored after {elapsed_s} s; a bookie that ran garbage \
-                         collection in that time has lost its copy, so read the ledger to check its data"
+                    "the ledger's metadata was restored after {}; a bookie that ran garbage \
+                         collection in that time has lost its copy, so read the ledger to check its data",
+                    show_seconds(elapsed_s)
                 )],
                 ..Effect::default()
             }),

@@ -132,7 +132,7 @@ impl Inventory for JetStreamInventory {
             }
             // Account by account, which is the order in which a scan resumes.
             shards.sort_by(|one: &Shard, other| one.split('/').cmp(other.split('/')));
-            Ok(shards)
+            filter.require_unique(shards)
         }
         .boxed()
     }

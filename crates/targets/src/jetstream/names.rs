@@ -47,7 +47,7 @@ pub(super) fn is_token(name: &str) -> bool {
 }
 
 /// Leaves non-ASCII characters unencoded, which `percent_encoding` cannot do. Stored names depend on this.
-fn encode(part: &str) -> String {
+pub(super) fn encode(part: &str) -> String {
     let mut text = String::with_capacity(part.len());
     for c in part.chars() {
         match c {

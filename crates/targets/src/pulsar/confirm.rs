@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Value, json};
 use trimtab_events::internal::load::{LoadFacts, OwnPolicies};
+use trimtab_events::internal::units::show_seconds;
 use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Log, Policies, Verdict};
 
 use super::act::PulsarAct;
@@ -320,17 +321,25 @@ impl Check<'_> {
 }
 
 fn changed_policies(read: &Policies, effective: &Policies) -> Vec<String> {
+    let show_minutes =
+        |minutes: i64| if minutes < 0 { "unlimited time".to_owned() } else { show_seconds(minutes.saturating_mul(60)) };
+    // The numbers are compared, because their texts are rounded.
     let values = |policies: &Policies| {
-        let retention = policies.retention.value;
+        let (retention, ttl_s) = (policies.retention.value, policies.ttl_s.value);
         let expiration = policies.subscription_expiration_minutes.map_or(0, |setting| setting.value);
+        let size = if retention.mib < 0 { "unlimited size".to_owned() } else { format!("{} MiB", retention.mib) };
         [
-            ("retention", format!("{} min and {} MiB", retention.minutes, retention.mib)),
-            ("messageTTL", format!("{} s", policies.ttl_s.value)),
-            ("subscriptionExpirationTime", format!("{expiration} min")),
+            (
+                "retention",
+                [retention.minutes, retention.mib],
+                format!("{} and {size}", show_minutes(retention.minutes)),
+            ),
+            ("messageTTL", [ttl_s, 0], show_seconds(ttl_s)),
+            ("subscriptionExpirationTime", [expiration, 0], show_minutes(expiration)),
         ]
     };
-    let changed = values(read).into_iter().zip(values(effective)).filter(|(was, is)| was != is);
-    changed.map(|((name, was), (_, is))| format!("the broker applies a {name} of {is}, not {was}")).collect()
+    let changed = values(read).into_iter().zip(values(effective)).filter(|(was, is)| was.1 != is.1);
+    changed.map(|((name, _, was), (_, _, is))| format!("the broker applies a {name} of {is}, not {was}")).collect()
 }
 
 fn apply_answers(seen: &mut Candidate, policies: Policies, deduplication: Option<bool>) {

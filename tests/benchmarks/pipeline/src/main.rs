@@ -15,6 +15,7 @@ mod orphans;
 mod paint;
 mod pipeline;
 mod readers;
+mod rules;
 mod sample_page;
 mod scan;
 mod snapshot;
@@ -44,6 +45,8 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   attach    topics=60 rate=20       actions on the subscribers of one Hedwig hub against two
   orphans   rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan of unreferenced ledgers from a generated snapshot against gzip -dc
+  rules     binary=FILE topics=10000 few=10 many=1000 rounds=5
+                                    the CPU time of a plan with many rules against one with few
   disk      rounds=5 small=1000 large=10000 folder=DIR
                                     a disk report on generated entry logs against readlogmetadata
   consumers rounds=5 each=1000 small=5000 large=50000
@@ -96,6 +99,7 @@ fn main() -> Result<()> {
         "audit-log" => audit_log::run(&options),
         "attach" => attach::run(&options),
         "history" => history::run(&options),
+        "rules" => rules::run(&options),
         "orphans" => orphans::run(&options),
         "disk" => disk::run(&options),
         "consumers" => consumers::run(&options),

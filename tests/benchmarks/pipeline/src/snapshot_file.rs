@@ -110,8 +110,13 @@ pub(crate) fn write(path: &Path, topics: u64, due: Due) -> Result<()> {
     writer.finish()
 }
 
+/// The namespace of the topic with this number.
+pub(crate) fn shard_of(topic: u64) -> String {
+    format!("tenant{:03}/ns{:05}", topic / TOPICS_PER_NAMESPACE / 25, topic / TOPICS_PER_NAMESPACE)
+}
+
 fn namespace(writer: &mut Writer, first: u64, topics: u64) -> Result<()> {
-    let shard = format!("tenant{:03}/ns{:05}", first / TOPICS_PER_NAMESPACE / 25, first / TOPICS_PER_NAMESPACE);
+    let shard = shard_of(first);
     writer.node(&format!("/managed-ledgers/{shard}/persistent"), b"", topics, TAKEN_MS, "")?;
     let policies = br#"{"replication_clusters":["rig"],"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},"retention_policies":{"retentionTimeInMinutes":10080,"retentionSizeInMB":-1},"message_ttl_in_seconds":null,"deleted":false}"#;
     writer.node(&format!("/admin/policies/{shard}"), policies, 0, TAKEN_MS, "")?;

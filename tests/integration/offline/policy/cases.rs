@@ -100,7 +100,7 @@ fn compaction_and_replication_cursors_are_not_moved() {
 fn retention_alone_decides_without_durable_cursors() {
     let mut topic = topic(&[ledger(1, 10, MIB, 9 * DAY), ledger(2, 10, MIB, DAY), last(3)], closed(10, MIB, DAY));
     topic.policies = limits(WEEK_MINUTES, -1, 0);
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them (namespace retention: 7 days)");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn unloaded_topic_is_trimmed_by_retention() {
     let mut topic = topic(&[ledger(10, 5, MIB, 9 * DAY), ledger(11, 5, MIB, 8 * DAY), last(12)], LastLedger::Open);
     (topic.cursors, topic.policies) = (cursors(&[("s", SUB, 12, -1)]), limits(WEEK_MINUTES, -1, 0));
     topic.loaded = Loaded::LeftOver;
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [10, 11] 2097152 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [10, 11] 2097152 bytes | retention: ledgers are past the time or size limit, and no cursor holds them (namespace retention: 7 days)");
     topic.loaded = Loaded::Yes;
     insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"skip [] 0 bytes | loaded: a broker has the topic open and applies retention itself");
 }
@@ -134,19 +134,19 @@ fn unloaded_topic_is_trimmed_by_retention() {
 fn cursor_on_the_last_entry_of_a_closed_ledger_has_passed_it() {
     let mut topic = topic(&[ledger(3, 100, MIB, DAY), last(4)], closed(0, 0, DAY));
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 99)]);
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [3] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [3] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them (namespace retention: 0)");
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 98)]);
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @r#"blocked [] 0 bytes | cursor: 1 ledger is past retention, but cursor "b" has only acknowledged up to 3:98; if the subscription is abandoned, a rule with stale_after can move it"#);
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @r#"blocked [] 0 bytes | cursor: 1 ledger is past retention (namespace retention: 0), but cursor "b" has acknowledged only up to entry 98 of ledger 3; if the subscription is abandoned, a rule with stale_after can move it"#);
 }
 
 #[test]
 fn open_ledger_is_not_freed_before_a_rollover() {
     let mut topic = topic(&[last(1)], LastLedger::Open);
     (topic.loaded, topic.cursors) = (Loaded::LeftOver, cursors(&[("s", SUB, 1, 75_561)]));
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"keep [] 0 bytes | retention: no ledger is past the time or size limit; a failed broker left the last ledger open, and it must roll over first");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"keep [] 0 bytes | retention: no ledger is past the time or size limit (namespace retention: 0); a failed broker left the last ledger open, and it must roll over first");
     // Once BookKeeper shows the ledger as closed, its size comes from BookKeeper, because the list has none.
     (topic.last, topic.loaded) = (closed(75_562, 8_400 * MIB, 30 * DAY), Loaded::No);
-    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 8808038400 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 8808038400 bytes | retention: ledgers are past the time or size limit, and no cursor holds them (namespace retention: 0)");
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn empty_last_ledger_does_not_block_expiry() {
     let mut topic = topic(&[ledger(1, 1000, MIB, 3 * DAY), last(2)], closed(0, 0, 3 * DAY));
     (topic.cursors, topic.policies) = (cursors(&[("s", SUB, 1, 10)]), limits(0, 0, 86_400));
     let decision = decide_with_defaults(&topic);
-    insta::assert_snapshot!(summarize(&decision), @"expire-then-trim [1] 1048576 bytes | ttl: expiring messages older than 86400 s frees these ledgers: expire, then trim");
+    insta::assert_snapshot!(summarize(&decision), @"expire-then-trim [1] 1048576 bytes | ttl: expiring messages older than 1 day lets a trim free these ledgers (namespace retention: 0, namespace TTL: 1 day)");
     assert_eq!((decision.expire.len(), decision.dropped_by_load), (1, vec![2]));
 }
 
@@ -297,7 +297,7 @@ fn zero_ttl_needs_override_and_spares_protected_cursors() {
     topic.cursors = cursors(&[("s", SUB, 1, -1)]);
     let zero = |overrides| vec![Rule { ttl_s: Some(0), overrides, ..Rule::default() }];
     assert_eq!(decide_with_rules(&topic, zero(false), NOW).verdict, Verdict::Blocked);
-    insta::assert_snapshot!(summarize(&decide_with_rules(&topic, zero(true), NOW)), @"expire-then-trim [1, 2] 2097152 bytes | ttl: expiring messages older than 1 s, as a rule specifies, frees these ledgers: expire, then trim");
+    insta::assert_snapshot!(summarize(&decide_with_rules(&topic, zero(true), NOW)), @"expire-then-trim [1, 2] 2097152 bytes | ttl: expiring messages older than 1 second, as a rule specifies, lets a trim free these ledgers (namespace retention: 0)");
     topic.cursors = cursors(&[("s", SUB, 1, -1), ("pulsar.repl.b", CursorKind::Replicator, 1, -1)]);
     assert_eq!(decide_with_rules(&topic, zero(true), NOW).verdict, Verdict::Blocked);
     assert!(

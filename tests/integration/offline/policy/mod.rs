@@ -29,6 +29,7 @@ mod loads;
 mod positions;
 mod properties;
 mod reference;
+mod rule_sets;
 mod unknown_last;
 
 use proptest::test_runner::{Config, FileFailurePersistence};

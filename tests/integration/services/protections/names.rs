@@ -3,7 +3,7 @@
 use serde_json::json;
 use trimtab_tests::eventually;
 
-use super::cli::{Cli, Store, actions, subject};
+use super::cli::{Cli, Store, actions, json_lines, subject};
 use super::console::Console;
 use super::nats::{MESSAGES, PURGE, config_with_rule, start_server, target_config};
 
@@ -93,8 +93,40 @@ fn deleting_rules_and_include_keep_narrow_matching() {
     everything.plan_until_due(1, &[]);
     for pattern in ["jetstream://$G/EVENTS", "jetstream://$G/*", "$G"] {
         let config = format!("{}[[rules]]\nmatch = [{pattern:?}]\n{PURGE}", target_config(&server));
-        for plan in [Cli::new(Store::Sqlite, &config).plan(&[]), everything.plan(&["--include", pattern])] {
-            assert!(actions(&plan).is_empty(), "{pattern}: {plan}");
-        }
+        let plan = Cli::new(Store::Sqlite, &config).plan(&[]);
+        assert!(actions(&plan).is_empty(), "{pattern}: {plan}");
     }
+    for glob in ["jetstream://$G/*", "$*", "$G/"] {
+        assert!(actions(&everything.plan(&["--include", glob])).is_empty(), "{glob}");
+    }
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn printed_names_of_streams_work_in_every_command() {
+    let (server, account) = start_server();
+    let cases =
+        [("BARE", "BARE"), ("A[1]", "jetstream://$G/A[1]"), ("B\u{202e}", r"$G/B\u{202e}"), ("C\u{202e}", r"C\u202e")];
+    cases.iter().for_each(|(stream, _)| account.seed_stream(stream, &[]));
+    account.seed_stream("A1", &[]);
+    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
+    cli.plan_until_due(cases.len() + 1, &[]);
+    let planned = |args: &[&str]| Vec::from_iter(actions(&cli.plan(args)).into_iter().map(subject));
+    for (stream, name) in cases {
+        let canonical = format!("jetstream://$G/{stream}");
+        for flag in ["--explain", "--namespace", "--include"] {
+            assert_eq!(planned(&[flag, name]), [canonical.as_str()], "{flag} {name}");
+        }
+        assert!(!planned(&["--exclude", name]).contains(&canonical), "{name}");
+        cli.protect(name);
+        assert!(!planned(&[]).contains(&canonical), "{name}");
+        cli.succeed(&["protect", "--remove", name, "--by", "legal"]);
+        cli.succeed(&["run", "--apply", "--topic", name]);
+        assert!(account.messages(stream) < MESSAGES, "{name}");
+        let listed = json_lines(&cli.succeed(&["audit", "list", "--subject", name]));
+        assert_eq!(Vec::from_iter(listed.iter().map(subject)), [canonical.as_str()]);
+        let records = json_lines(&cli.succeed(&["audit", "show", name]));
+        assert!(records.iter().any(|record| record["kind"] == "outcome"), "{name}: {records:?}");
+    }
+    assert_eq!(planned(&["--namespace", "$G"]), ["jetstream://$G/A1"]);
 }

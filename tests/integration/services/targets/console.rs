@@ -144,8 +144,9 @@ fn approvals_and_protections_change_only_their_own_target() {
     jsonschema::draft202012::validate(&schema, &all).unwrap();
     assert_eq!(["/targets/late/plan", "/targets/north/", "/plan"].map(|path| console.get(path).0), [503, 404, 404]);
 
-    // A name without a scheme would apply to every target.
-    assert_eq!(console.submit("east", "/protect", &[("subject", "$G/S1")]), 400);
+    // A name without a scheme is stored for this target only, unless it may be meant for another.
+    assert_eq!(console.submit("east", "/protect", &[("subject", "acme/orders")]), 400);
+    assert_eq!(console.submit("east", "/protect", &[("subject", "$G/S1")]), 303);
     assert_eq!(console.submit("east", "/protect", &[("subject", S1)]), 303);
     assert_eq!(console.submit("west", "/protect", &[("subject", S1), ("remove", "yes")]), 303);
     assert_eq!(console.api("east", "marks")["protections"][0]["subject"], S1);

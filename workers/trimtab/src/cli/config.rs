@@ -1,7 +1,8 @@
 //! `config`: creates, checks and explains the configuration.
 
-use trimtab_events::Scope;
+use trimtab_events::internal::unescape;
 use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
+use trimtab_events::{Scope, split_subscriber};
 use trimtab_runtime::clock::Clock;
 
 use super::args::{ConfigArgs, ConfigCommand};
@@ -17,17 +18,19 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
         ConfigCommand::Check => check(&context.global.configs()?)?,
         ConfigCommand::Explain { topic } => {
             let config = only_target(clusters_of_name(context.global.configs()?, topic)?)?;
-            let name = Pattern::parse(topic).map_err(|e| Usage(e.to_string()))?;
+            let name = Pattern::parse_printed(topic).map_err(|e| Usage(e.to_string()))?;
             let naming = config.system.naming;
-            let subject = format!("{}{}", naming.map_or("", Naming::scheme), name.path());
+            let subject = format!("{}{}", naming.map_or("", Naming::scheme), unescape(name.path()));
+            let subscription = split_subscriber(topic).map(|(_, decoded)| decoded);
+            let subscription = subscription.as_deref().or(name.subscription());
             let scope = Scope { topic: Some(subject.clone()), ..Scope::default() };
             wiring::scope_check(&config)(&scope).map_err(|e| Usage(e.to_string()))?;
             let (policy, target) = (config.policy()?, config.target());
-            if let Some(reason) = policy.protection(target, &subject, name.subscription(), Clock::system().now_ms()) {
+            if let Some(reason) = policy.protection(target, &subject, subscription, Clock::system().now_ms()) {
                 eprintln!("{topic} is kept: {}", reason.says);
             }
             let partition = naming == Some(Naming::Pulsar) && partitioned_topic_of(&subject).is_some();
-            match &policy.effective_rule(target, &subject, partition, name.subscription()) {
+            match &policy.effective_rule(target, &subject, partition, subscription) {
                 Some(rule) => println!("{}", serde_json::to_string_pretty(rule)?),
                 None => println!("no rule applies; the cluster's own retention and TTL policies are used"),
             }

@@ -11,7 +11,7 @@ use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::{ConsoleArgs, ConsoleCommand};
 use super::deployment::{ConsoleOptions, Deployment, PlanSource, ProcessKind, ProcessStatus, Started, watch_start_up};
-use super::selection::{snapshot_target, targets_in_scope};
+use super::selection::{Purpose, select_scope, snapshot_target};
 use super::{Context, Exit, roles};
 use crate::config::{ProcessConfig, RunMode};
 use crate::error::Usage;
@@ -36,7 +36,8 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
         super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;
     }
     drop(watchdog);
-    serve(context, targets_in_scope(configs, &scope)?, scope, args.snapshot).await
+    let (configs, scope) = select_scope(configs, scope, None, Purpose::Act)?;
+    serve(context, configs, scope, args.snapshot).await
 }
 
 /// Serves the console until the process is stopped.

@@ -17,7 +17,7 @@ pub(super) use self::origin::ConsoleOrigin;
 use self::target_plan::TargetPlan;
 use super::args::PlanArgs;
 use super::planning::TargetRow;
-use super::selection::{snapshot_target, targets_in_scope};
+use super::selection::{Purpose, select_scope, snapshot_target};
 use super::{Context, Exit};
 use crate::api::plan::write_file;
 use crate::api::planning::{History, PlanInput, PlanSession, open_evidence_log};
@@ -34,11 +34,9 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if let Some(file) = &args.snapshot {
         super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;
     }
-    let mut scope = args.scope.scope();
-    if let Some(topic) = args.explain.as_deref().filter(|topic| !topic.is_empty()) {
-        scope.topic = Some(topic.to_owned());
-    }
-    plan_targets(context, &args, &targets_in_scope(configs, &scope)?, &scope).await
+    let purpose = if args.out.is_some() { Purpose::Act } else { Purpose::Show };
+    let (configs, scope) = select_scope(configs, args.scope.scope(), args.explain.as_deref(), purpose)?;
+    plan_targets(context, &args, &configs, &scope).await
 }
 
 /// Plans the targets concurrently. One of several is printed as soon as it is ready, and its failure stops no other.

@@ -9,16 +9,16 @@ use trimtab_events::{Accounting, StorageTotals};
 
 use super::args::RunArgs;
 use super::deployment::watch_start_up;
-use super::selection::targets_in_scope;
+use super::selection::{Purpose, select_scope};
 use super::signals::partial_if_interrupted;
 use super::{Context, Exit};
 use crate::config::{ProcessConfig, RunMode};
 use crate::error::Usage;
 
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
-    let scope = args.scope.scope();
     let watchdog = watch_start_up(&context.stop, interrupted_exit(args.every.is_some() || args.follow), None);
-    let configs = targets_in_scope(args.configs(&context.global)?, &scope)?;
+    // A dry run has the scope that the same command would have with --apply.
+    let (configs, scope) = select_scope(args.configs(&context.global)?, args.scope.scope(), None, Purpose::Act)?;
     drop(watchdog);
     let (mode, follows) = (configs[0].mode, configs.iter().any(|config| config.follow.enabled));
     if follows && mode != RunMode::Apply {

@@ -6,7 +6,7 @@ use trimtab_events::{Scope, Trigger};
 
 use super::args::ScanArgs;
 use super::deployment::{Deployment, Target};
-use super::selection::{combined_exit, targets_in_scope};
+use super::selection::{Purpose, combined_exit, select_scope};
 use super::{Context, Exit};
 use crate::config::ProcessConfig;
 use crate::config::sections::find_system;
@@ -16,6 +16,7 @@ use crate::wiring;
 pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
     let configs = select_targets(context.global.configs_without_access()?, &args, &scope)?;
+    let (configs, scope) = select_scope(configs, scope, None, Purpose::Act)?;
     if !configs[0].has_shared_store() {
         anyhow::bail!(Usage(
             "`scan` needs running scanners: give --nats URL, or use `run` to scan in this process".to_owned()
@@ -38,7 +39,7 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
     Ok(exit)
 }
 
-/// With `[targets]`, `--system` and the scope narrow the targets. Otherwise they choose the system.
+/// With `[targets]`, `--system` narrows the targets. Otherwise it or the scope chooses the system.
 fn select_targets(
     mut configs: Vec<ProcessConfig>,
     args: &ScanArgs,
@@ -57,7 +58,7 @@ fn select_targets(
     if configs.is_empty() {
         anyhow::bail!(Usage("no selected target has the system that --system names; remove the flag".to_owned()));
     }
-    Ok(targets_in_scope(configs, scope)?)
+    Ok(configs)
 }
 
 async fn scan_target(context: &Context, target: &Target, scope: &Scope, wait: bool) -> anyhow::Result<Exit> {

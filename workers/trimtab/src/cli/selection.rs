@@ -1,29 +1,59 @@
 //! Chooses, among the selected targets, those that a scope, a resource name or a stored record belongs to.
 
+mod scope;
+
 use trimtab_events::Scope;
+use trimtab_events::names::Pattern;
 use trimtab_runtime::internal::systems::PULSAR;
 
+pub(crate) use self::scope::Purpose;
+use self::scope::Resolver;
 use super::Exit;
 use crate::config::ProcessConfig;
 use crate::config::selection::names;
 use crate::error::Usage;
 use crate::wiring;
 
-/// The targets that `scope` can belong to. A single target is kept, so that its own check explains an invalid scope.
-pub(crate) fn targets_in_scope(mut configs: Vec<ProcessConfig>, scope: &Scope) -> Result<Vec<ProcessConfig>, Usage> {
-    if configs.len() == 1 {
-        return Ok(configs);
+/// The targets that the names in `given` can belong to, and the scope that they read. `explain` replaces the topic.
+pub(crate) fn select_scope(
+    configs: Vec<ProcessConfig>,
+    mut given: Scope,
+    explain: Option<&str>,
+    purpose: Purpose,
+) -> Result<(Vec<ProcessConfig>, Scope), Usage> {
+    let explain = explain.filter(|name| !name.is_empty());
+    given.topic = explain.map(str::to_owned).or(given.topic);
+    let (mut fitting, mut causes, is_single) = (Vec::new(), Vec::new(), configs.len() == 1);
+    for config in configs {
+        let resolved = Resolver { config: &config, purpose }.resolve(&given, explain.is_some());
+        // The scan of a single target explains an invalid scope.
+        if is_single {
+            return Ok((vec![config], resolved?));
+        }
+        let check = |scope| wiring::scope_check(&config)(&scope).map(|()| scope).map_err(|e| Usage(e.to_string()));
+        match resolved.and_then(check) {
+            Ok(scope) => fitting.push((config, scope)),
+            Err(e) => causes.push(format!("{}: {e}", config.target())),
+        }
     }
-    let mut causes = Vec::new();
-    configs.retain(|config| {
-        let checked = wiring::scope_check(config)(scope);
-        checked.inspect_err(|e| causes.push(format!("{}: {e}", config.target()))).is_ok()
-    });
-    if configs.is_empty() {
-        Err(Usage(format!("the scope fits no target; {}", causes.join("; "))))
-    } else {
-        Ok(configs)
+    // A name that fits its flag in one system is not given another meaning in the others.
+    if (explain.is_none() || purpose == Purpose::Act) && fitting.iter().any(|(_, scope)| *scope == given) {
+        fitting.retain(|(_, scope)| *scope == given);
     }
+    let (configs, mut scopes): (Vec<_>, Vec<_>) = fitting.into_iter().unzip();
+    scopes.dedup();
+    let name = [&given.topic, &given.namespace, &given.tenant].into_iter().flatten().next().map_or("", |name| name);
+    let scope = match scopes.as_slice() {
+        [] => return Err(Usage(format!("the scope fits no target; {}", causes.join("; ")))),
+        [scope] => scope.clone(),
+        // Every system reads an inclusion in its own terms.
+        _ if purpose == Purpose::Show && given.include.is_empty() => {
+            let include = vec![Pattern::parse_lenient(name).path().to_owned()];
+            Scope { include, exclude: given.exclude, ..Scope::default() }
+        }
+        _ => return Err(Usage(format!("{name:?} is ambiguous; add --target with one of {}", names(&configs)))),
+    };
+    Ok((configs, scope))
 }
 
 /// One target of each cluster that a resource name can belong to.

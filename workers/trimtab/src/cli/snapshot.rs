@@ -7,6 +7,7 @@ use trimtab_targets::pulsar::snapshot::write;
 use trimtab_targets::{Inventory, bookkeeper};
 
 use super::args::SnapshotArgs;
+use super::selection::{Purpose, select_scope};
 use super::{Context, Exit};
 use crate::error::Usage;
 use crate::wiring;
@@ -25,8 +26,9 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
         print_wrapped!("{}: {lines}, {operations}", args.out.display());
         return Ok(Exit::Done);
     }
+    let (_, scope) = select_scope(vec![config.clone()], args.scope.scope(), None, Purpose::Show)?;
     let live = wiring::connect_pulsar(&config, None).await?;
-    let totals = write(&live.inventory, &args.scope.scope(), &args.out, Clock::system().now_ms()).await?;
+    let totals = write(&live.inventory, &scope, &args.out, Clock::system().now_ms()).await?;
     print_wrapped!(
         "{}: {} in {}, {}, {}",
         args.out.display(),

@@ -18,7 +18,7 @@ use super::local_files::LocalFiles;
 use super::passes::with_parts;
 use crate::cli::args::RescueArgs;
 use crate::cli::plan::ApplyCommand;
-use crate::cli::selection::targets_in_scope;
+use crate::cli::selection::{Purpose, select_scope};
 use crate::cli::signals::stop_on_signals;
 use crate::cli::{Context, Exit};
 use crate::process::Process;
@@ -30,7 +30,7 @@ pub(super) async fn rescue(context: &Context, args: RescueArgs) -> anyhow::Resul
     if config.system.cluster() == PULSAR {
         config.system = PULSAR;
     }
-    targets_in_scope(vec![config.clone()], &scope)?;
+    let (_, scope) = select_scope(vec![config.clone()], scope, None, Purpose::Act)?;
     let options = CompactionOptions { resume: true, ..args.passes.options(&config, args.apply) };
     let mut choices = args.passes.choices(context);
     // A dry run shows the steps of the command that it prints, which has this override if it is needed.
