@@ -38,7 +38,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "trimtab apply plan.json --from zk://zk1:2181",
             "# Approve a reviewed plan over a safety limit; `show` prints its digest\n\
-             trimtab apply plan.json --from zk://zk1:2181 --approve 3f9a1c0b7d2e",
+             trimtab apply plan.json --from zk://zk1:2181 --approve 3f9a1c0b7d2e4a58",
         ],
     ),
     (

@@ -63,10 +63,11 @@ impl Fields {
             }
             (AuditEvent::Scan(scan), _) => {
                 fields.add("target", scan.target());
-                fields.add("proposed", show_value("", &record.body["proposed"]["acts"]));
-                for key in ["scope", "complete", "verdicts", "subscribers", "stopped", "problems"] {
+                fields.add("actions", show_value("", &record.body["proposed"]["acts"]));
+                for key in ["scope", "complete", "verdicts", "stopped", "problems"] {
                     fields.add(key, show_value(key, &record.body[key]));
                 }
+                fields.add("backlogs", show_value("", &record.body["subscribers"]));
             }
             (AuditEvent::Undo(request), _) => fields.add("by", request.by()),
             (AuditEvent::Evidence(_), _) => fields.add("saved", "the state before the change; see `--output json`"),

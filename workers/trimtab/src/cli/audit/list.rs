@@ -104,7 +104,7 @@ fn print_overrides(mut records: Vec<Record>) {
     }
     for record in &records {
         let Some(Override { by, how, limit }) = Override::of(record) else { continue };
-        let digest = record.body["digest"].as_str().map(|digest| format!(" (digest {digest})")).unwrap_or_default();
+        let digest = record.body["digest"].as_str().map(|digest| format!(" (digest {digest:.16})")).unwrap_or_default();
         let sender = received_of(record).map(|event| format!(" (unsigned record from {})", event.source()));
         let text = format!("{by}{} approved {}{digest} {how}: {limit}", sender.unwrap_or_default(), record.id);
         print_wrapped!(" {}  {}", show_time(record.at_ms), printable(&text));

@@ -12,7 +12,7 @@ pub(super) const ROWS: usize = 24;
 /// The IDs of the flags that a first use needs. Any other command lists its flags that have no heading.
 const COMMON_FLAGS: &[(&str, &[&str])] = &[
     ("plan", &["from", "snapshot", "namespace", "include", "kind", "explain", "out", "config", "output"]),
-    ("show", &["kind", "explain", "output"]),
+    ("show", &["kinds", "explain", "output"]),
     ("apply", &["from", "approve", "token_file", "config", "output"]),
     ("run", &["from", "apply", "every", "namespace", "include", "http", "config"]),
     ("snapshot", &["from", "out", "namespace", "kind", "config"]),
