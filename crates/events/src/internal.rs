@@ -5,6 +5,7 @@ pub mod byte_causes;
 pub mod cause;
 pub mod glob;
 pub mod input;
+pub mod large_deletion;
 pub mod load;
 pub mod orphan_sizes;
 pub mod record;

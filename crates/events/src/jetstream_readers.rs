@@ -4,6 +4,7 @@
 //! lists, it has a system entry for each [`ImpliedReader`]. A worker of an older release treats that entry as a
 //! consumer, and so also keeps its messages.
 
+use crate::internal::units::show_size;
 use crate::subjects::overlap;
 use crate::{Decision, Evidence, JetStreamConsumer, JetStreamStream, Reason};
 
@@ -106,7 +107,7 @@ impl Reason {
     pub fn measured_steps(bytes: u64) -> Reason {
         Reason {
             rule: STEPS.into(),
-            says: format!("the purge runs in measured steps and stops before fewer than {bytes} bytes remain"),
+            says: format!("the purge runs in measured steps and stops before less than {} remains", show_size(bytes)),
             inputs: [(KEEP_BYTES.into(), bytes.to_string().into())].into(),
         }
     }

@@ -9,7 +9,8 @@ pub use crate::consent::{Consent, LoadSettings};
 pub use crate::diagnose::{describe_open_ledger, describe_skipped_entries};
 pub use crate::keepers::{Keeper, list_covering_rules, list_keepers};
 pub use crate::subscribers::{
-    Backlog, DISCARDS, Idle, Terms, decide_subscribers_up_to, describe_discards, list_backlogs, terms_of,
+    Backlog, DISCARDS, Idle, Terms, decide_subscribers_up_to, describe_discards, list_backlogs, stream_protection,
+    terms_of,
 };
 pub use crate::unplanned::{Change, Circumstances, Comparison, compare_topic};
 use crate::{Policy, Trust};

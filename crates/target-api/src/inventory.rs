@@ -2,8 +2,9 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use trimtab_events::internal::byte_causes::StoredPart;
 use trimtab_events::names::Alias;
-use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, SurveyReport};
+use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, SubscriberCandidate, SurveyReport};
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
@@ -100,6 +101,17 @@ pub trait Inventory: Send + Sync {
     #[doc(hidden)]
     fn referenced_bytes(&self) -> Option<u64> {
         None
+    }
+
+    /// Why the messages of a stream that was just read are stored. A shared backlog counts for the consumers that are
+    /// not `released`. Unsupported outside trimtab.
+    #[doc(hidden)]
+    fn stored_parts<'a>(
+        &'a self,
+        _log: &'a SubscriberCandidate,
+        _released: &'a [&'a str],
+    ) -> BoxFuture<'a, Vec<StoredPart>> {
+        Box::pin(futures::future::ready(Vec::new()))
     }
 
     /// How to decide and undo the loading of topics. Unsupported outside trimtab.

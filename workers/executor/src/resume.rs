@@ -18,7 +18,7 @@ use crate::last_check::LoadCheck;
 use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::revalidate::with_protections;
-use crate::verify::{VERIFIED_LATER, freed_ledgers, state_if_deleted, state_of, status_after_restart};
+use crate::verify::{NOTHING_FREED, VERIFIED_LATER, freed_ledgers, state_if_deleted, state_of, status_after_restart};
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
                            run `trimtab plan --ask-brokers` for the cause and the next step";
@@ -92,6 +92,8 @@ impl Executor {
         reasons.extend(left_loaded.map(|message| reason("call", message)));
         if after.is_none() {
             reasons.push(reason("verify", GONE));
+        } else if status == Status::Pending {
+            reasons.push(reason("verify", NOTHING_FREED));
         }
         let (mut unloaded, mut had_clients) = (false, false);
         if let (Some(seen), Some(permit), None) = (&seen, Permit::for_mode(self.parts.mode), refusal) {

@@ -1,5 +1,6 @@
 //! Compares a decision with the target's metadata before and after its action.
 
+use trimtab_events::names::Naming;
 use trimtab_events::{
     Candidate, Decision, LedgerSet, Position, Reason, Status, TopicState, Verdict, show_ledgers, split_subscriber,
 };
@@ -21,6 +22,23 @@ fn shows_effect(decision: &Decision, aim: Option<Position>, after: &TopicState) 
     }
 }
 
+fn is_on_stream(decision: &Decision) -> bool {
+    matches!(Naming::split(&decision.subject).0, Some(Naming::JetStream))
+}
+
+/// Whether a move or deletion was to free bytes by itself, and the metadata shows no decrease. A shared backlog goes
+/// only with its last subscriber.
+fn has_freed_nothing(decision: &Decision, before: &TopicState, after: &TopicState) -> bool {
+    let is_expected = matches!(decision.verdict, Verdict::Consume | Verdict::DeleteSubscription)
+        && decision.bytes > 0
+        && decision.consume.as_ref().is_some_and(|consume| consume.stale.len() == 1);
+    is_expected && after.bytes >= before.bytes && freed_ledgers(Some(before), Some(after)).0.is_empty()
+}
+
+/// Why an interrupted action is pending.
+pub(crate) const NOTHING_FREED: &str =
+    "the backlog is released, but the stored size has not decreased; a new plan shows what remains";
+
 /// The reason in an outcome that was derived after the fact, without the responses to the calls.
 pub(crate) const VERIFIED_LATER: &str = "verified afterwards from the metadata: the executor stopped during the \
     action, or could not read or record its result";
@@ -34,6 +52,9 @@ pub(crate) fn status_after_restart(
     let Some(after) = after else { return Status::Failed };
     let changed = before.is_none_or(|before| before.ledgers != after.ledgers);
     let shown = shows_effect(decision, None, after);
+    if shown && before.is_some_and(|before| has_freed_nothing(decision, before, after)) {
+        return Status::Pending;
+    }
     if decision.consume.is_some() {
         return if shown { Status::Done } else { Status::Failed };
     }
@@ -99,6 +120,7 @@ pub(crate) fn verify_action(
         }
     };
     let shown = after.as_ref().is_some_and(|after| shows_effect(decision, aim, after));
+    let is_unfreed = after.as_ref().is_some_and(|after| has_freed_nothing(decision, &before, after));
     let status = match (shown, failed, pending) {
         _ if skipped => Status::Skipped,
         _ if lost => Status::Failed,
@@ -107,6 +129,9 @@ pub(crate) fn verify_action(
             Status::Failed
         }
         (true, true, _) if decision.ledgers.is_empty() && decision.consume.is_none() => Status::Failed,
+        // A stream is measured by the action, because publishers change its size too.
+        (true, _, true) if is_unfreed || is_on_stream(decision) => Status::Pending,
+        (true, true, _) if is_unfreed => Status::Pending,
         (true, _, _) => Status::Done,
         (false, true, _) => Status::Failed,
         (false, false, true) => Status::Pending,
@@ -124,6 +149,21 @@ pub(crate) fn verify_action(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn move_that_leaves_its_ledgers_is_pending() {
+        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../schemas/examples/0.1.0/decision.consume.json");
+        let event: serde_json::Value = serde_json::from_slice(&std::fs::read(example).unwrap()).unwrap();
+        let decision =
+            Decision { bytes: 10, ledgers: vec![1], ..serde_json::from_value(event["data"].clone()).unwrap() };
+        let before = TopicState { ledgers: vec![1, 2], bytes: 10, ..TopicState::of_gone(decision.seen) };
+        for (ledgers, status) in [(vec![1, 2], Status::Pending), (vec![2, 3], Status::Done)] {
+            let after = TopicState { ledgers, position: decision.consume.as_ref().map(|one| one.to), ..before.clone() };
+            assert_eq!(status_after_restart(&decision, Some(&before), Some(&after)), status);
+            let effect = trimtab_target_api::Effect { pending: true, ..Default::default() };
+            assert_eq!(verify_action(&decision, before.clone(), Ok(effect), Some(after)).status, status);
+        }
+    }
 
     #[test]
     fn missing_orphan_is_done_after_a_lost_answer_and_failed_after_a_failed_restore() {

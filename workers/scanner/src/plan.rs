@@ -2,6 +2,7 @@
 
 mod backlogs;
 mod bookies;
+mod causes;
 mod limits;
 mod planner;
 pub(crate) mod reader;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tracing::warn;
 use trimtab_bus::Store;
 use trimtab_events::internal::bookies::{BOOKIES, WaitingActions};
+use trimtab_events::internal::byte_causes::{BYTE_CAUSES, ByteCauses};
 use trimtab_events::names::group_of;
 use trimtab_events::{
     Accounting, Candidate, Decision, LedgerCandidate, PlanItem, PlanNotes, ScanRef, ScanReport, Scope, StorageTotals,
@@ -33,6 +35,7 @@ use trimtab_target_api::{ALL_LEDGERS, Class, Inventory, Reads, TargetError};
 
 pub use self::backlogs::{Backlogs, Largest};
 use self::bookies::{BookieCheck, loads_topic};
+use self::causes::KeptParts;
 pub use self::limits::{exceeded_limit, stopped};
 pub use self::planner::Planner;
 pub use self::spool::Spool;
@@ -105,6 +108,7 @@ impl Planning<'_> {
         let unsorted = shards.iter().any(|shard| shard.is_empty() || shard == ALL_LEDGERS);
         let (wakes, mut notes) = (Wakes::of_scan(self.watch.map(|(history, _)| history)), PlanNotes::default());
         let (bookies, mut waiting) = (BookieCheck::default(), None);
+        let mut causes = ByteCauses::default();
         for shard in shards {
             let (mut items, mut tries) = (Vec::new(), 0);
             let before = planned.clone();
@@ -117,7 +121,7 @@ impl Planning<'_> {
                 release(self.inventory, &wakes).await;
                 tries += 1;
                 match read {
-                    Ok((summary, held, freed)) => {
+                    Ok((summary, held, freed, kept)) => {
                         planned.report.shards += 1;
                         notes.shares.get_or_insert_default().merge(summary.shares);
                         coverage.merge(&summary.coverage);
@@ -129,6 +133,7 @@ impl Planning<'_> {
                         summary.waiting.iter().for_each(|more| more.add_to(&mut waiting));
                         backlogs.merge(held);
                         storage.merge(&freed);
+                        kept.0.into_iter().for_each(|(code, more)| causes.add(code, more));
                     }
                     Err(e) if unsorted => return Err(e),
                     Err(e) => {
@@ -156,6 +161,9 @@ impl Planning<'_> {
         let (acts, is_survey) = (planned.report.proposed.acts, planned.report.survey.is_some());
         notes.shares.take_if(|shares| acts == 0 || is_survey || shares.is_ratio_of(acts, planned.user_topics));
         notes.annotations.extend(waiting.map(|waiting| (BOOKIES.to_owned(), serde_json::json!(waiting))));
+        if !causes.0.is_empty() {
+            notes.annotations.insert(BYTE_CAUSES.to_owned(), serde_json::json!(causes));
+        }
         notes.accounting = Some(accounting);
         notes.storage = self.inventory.has_bookies().then_some(storage);
         Ok((planned, notes, backlogs))
@@ -169,7 +177,7 @@ impl Planning<'_> {
         policy: &ScanPolicy,
         planned: &mut PlanSummary,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<(Summary, Backlogs, StorageTotals), TargetError> {
+    ) -> Result<(Summary, Backlogs, StorageTotals, ByteCauses), TargetError> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
@@ -184,7 +192,7 @@ impl Planning<'_> {
         let loads = Loads::begin(self.inventory, shard, wakes.clone(), &policy.effective, &context).await?;
         let mut items = loads.scan(shard, self.scope, &reads).measured_by(loads.measurer(&context));
         let mut evaluator = Evaluator::new(self.inventory, policy, loads.checking_holds(), history, sightings);
-        let (mut backlogs, mut waiting) = (Backlogs::default(), None);
+        let (mut backlogs, mut causes, mut waiting) = (Backlogs::default(), ByteCauses::default(), None);
         let mut storage = StorageCounter {
             inventory: self.inventory,
             policy: &policy.effective,
@@ -197,6 +205,9 @@ impl Planning<'_> {
             if let Candidate::Subscriber(log) = &candidate {
                 backlogs.add(log, &decisions, &policy.effective, &context);
             }
+            let kept = KeptParts::find(self.inventory, &candidate, &decisions, &policy.effective, &context).await;
+            kept.iter().for_each(|kept| kept.add_to(&mut causes));
+            let mut explanation = kept.filter(|_| self.explain).map(KeptParts::into_item);
             let mut shortage = None;
             if decisions.iter().any(loads_topic) {
                 shortage = items.during(bookies.find_shortage(self.inventory, &candidate)).await;
@@ -210,15 +221,19 @@ impl Planning<'_> {
                     item.reasons.push(shortage.to_reason());
                 }
                 item.reasons.extend(figures);
+                if let Some(stream) = explanation.take_if(|stream| stream.subject == item.subject) {
+                    item.reasons.extend(stream.reasons);
+                }
                 each(item);
             }
+            explanation.into_iter().for_each(&mut *each);
         }
         let mut summary = evaluator.finish().await.map_err(PassError::Own)?;
         planned.user_topics += summary.user_topics;
         for (part, problem) in std::mem::take(&mut summary.problems) {
             planned.add_problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
         }
-        Ok((Summary { waiting, ..summary }, backlogs, storage.total))
+        Ok((Summary { waiting, ..summary }, backlogs, storage.total, causes))
     }
 
     /// The plan item for a decision, if the plan lists it.

@@ -8,11 +8,12 @@ pub(super) mod backlog;
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::count;
+use trimtab_events::internal::units::{show_seconds, show_size};
+use trimtab_events::internal::{count, large_deletion};
 use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
     Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale, StreamOwner,
-    StreamRetention, SubscriberCandidate, Verdict,
+    StreamRetention, SubscriberCandidate, SubscriberClass, Verdict,
 };
 
 use super::grace::{grace_period_s, grace_verdict};
@@ -130,6 +131,9 @@ fn evaluate_consumer<'a>(
     if let Some(reader) = ImpliedReader::parse(&subscriber.name) {
         return Err(readers::explain(reader, consumer));
     }
+    if subscriber.class == SubscriberClass::System {
+        return skip("protected", "the consumer belongs to a mirror or source");
+    }
     let rule = stale::require_unprotected(log, index, settings, context)?;
     if let Some(label) = &consumer.keep {
         return keep("protected", keep_label("consumer", label));
@@ -138,8 +142,10 @@ fn evaluate_consumer<'a>(
         return keep("paused", "the consumer is not evaluated until it is resumed");
     }
     if let Some(threshold_ms) = consumer.inactive_threshold_ms {
-        let message =
-            format!("the server deletes the consumer itself after {} s without a client", threshold_ms / 1000);
+        let message = format!(
+            "the server deletes the consumer itself after {} without a client",
+            show_seconds(threshold_ms / 1000)
+        );
         return keep("inactive-threshold", message);
     }
     if stream.retention == StreamRetention::Limits {
@@ -158,6 +164,12 @@ fn evaluate_consumer<'a>(
         let message = "the consumer's last use is unknown, because the server does not keep it across a restart";
         return keep("activity", message);
     }
+    if rule.is_none_or(|rule| rule.stale_after_s.is_none()) && subscriber.expiration_s.is_none() {
+        return keep("activity", "no stale_after rule applies");
+    }
+    if matches!(subscriber.connected, Evidence::Present(1..)) {
+        return keep("online", "a client is connected");
+    }
     let stale::Staleness { stale, why, .. } = stale::require_stale(subscriber, None, rule, context)?;
     let bound = match rule.filter(|rule| rule.retains()) {
         Some(rule) => limits::jetstream(stream, consumer.floor, rule)?,
@@ -168,9 +180,12 @@ fn evaluate_consumer<'a>(
         _ if consumer.deliver.movable() && stream.can_reset => Method::Reset,
         _ => Method::Purge,
     };
+    let endangers_others =
+        method == Method::Delete && readers.has_dead_letters() && large_deletion::is_large(stream, consumer.floor);
     let report_only = readers
         .report_only(method == Method::Purge)
         .or(dead_letters.map(|(_, why)| why.says))
+        .or_else(|| endangers_others.then(|| large_deletion::ENDANGERS_DEAD_LETTERS.to_owned()))
         .or_else(|| report_only(rule, method, stream));
     Ok(StaleConsumer { index, name: &subscriber.name, consumer, rule, method, bound, report_only, stale, why })
 }
@@ -178,7 +193,7 @@ fn evaluate_consumer<'a>(
 /// Why a stale consumer may only be reported, if that is the case.
 fn report_only(rule: Option<&Rule>, method: Method, stream: &JetStreamStream) -> Option<String> {
     if let Some(rule) = rule.filter(|rule| rule.action == Action::Report) {
-        return Some(format!("{:?} sets action = \"report\"", rule.name));
+        return Some(format!("{} sets action = \"report\"", rule.label()));
     }
     if !rule.is_some_and(|rule| rule.allow_unguarded) {
         let how = match method {
@@ -334,7 +349,7 @@ impl<'a> StreamInputs<'a> {
             let subscriber = &self.log.subscribers[candidate.index];
             let consume = || self.consume(candidate, estimate.to, &announced);
             results[candidate.index] = if let Some(rule) = candidate.rule.filter(|rule| all < rule.min_reclaim_bytes) {
-                candidate.evaluation(below_min_reclaim(rule, format!("about {}", count(all, "byte"))))
+                candidate.evaluation(below_min_reclaim(rule, format!("about {}", show_size(all))))
             } else if let Some(mut deferred) = grace_verdict(subscriber, candidate.rule, self.context.now_ms, consume) {
                 deferred.reasons.push(candidate.why.clone());
                 deferred
@@ -422,9 +437,11 @@ impl<'a> StreamInputs<'a> {
         let moved =
             || -> Vec<&StaleConsumer<'a>> { reported.iter().take(MAX_ACTIONS).chain(chosen).copied().collect() };
         let could = match with_estimate.then(|| self.estimate(candidate, &moved())) {
-            Some(Ok(estimate)) => format!("about {} bytes could be freed", self.stream.estimate_bytes(estimate.share)),
+            Some(Ok(estimate)) => {
+                format!("about {} could be freed", show_size(self.stream.estimate_bytes(estimate.share)))
+            }
             Some(Err((_, why))) => format!("cannot estimate what could be freed: {}", why.says),
-            None => format!("at most {} bytes could be freed", self.stream.estimate_bytes(candidate.held())),
+            None => format!("at most {} could be freed", show_size(self.stream.estimate_bytes(candidate.held()))),
         };
         let why = candidate.report_only.as_deref().unwrap_or_default();
         candidate.evaluation((Verdict::Report, reason("rule", format!("{why}; {could}"))))

@@ -12,7 +12,7 @@ pub(super) fn retained(rule: &Rule, detail: &str) -> Ruled {
     (Verdict::Keep, reason("rule", format!("the retention or size of {} keeps the backlog{detail}", rule.label())))
 }
 
-const DELETE: &str = ": deleting the subscriber would release all of it; action = \"reclaim\" releases the older part";
+const DELETE: &str = ": a deletion would release all of it; action = \"reclaim\" releases the older part";
 
 /// The number of ledgers at the start of a Pulsar topic that a subscription may pass. Never counts the last ledger.
 pub(super) fn pulsar(topic: &LedgerCandidate, list: &[LedgerInfo], rule: &Rule, now_ms: i64) -> Result<usize, Ruled> {

@@ -24,6 +24,7 @@ use trimtab_events::{
 pub use backlog::{Backlog, Idle, Terms};
 pub use check::check_subscriber;
 pub use report::{DISCARDS, describe_discards, list_backlogs, terms_of};
+pub use ttl::stream_protection;
 
 use crate::context::Context;
 use crate::policy::Policy;

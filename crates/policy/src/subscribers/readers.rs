@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use trimtab_events::internal::count;
+use trimtab_events::internal::units::show_size;
 use trimtab_events::{ImpliedReader, JetStreamConsumer, JetStreamStream, Reason, SubscriberCandidate, Verdict};
 
 use crate::rules::exclude::{Ruled, reason};
@@ -33,13 +35,18 @@ impl<'a> Readers<'a> {
         self.restrictions.iter().find(|reader| reader.forbids(purge)).map(|reader| restriction(*reader))
     }
 
+    pub(super) fn has_dead_letters(&self) -> bool {
+        !self.dead_letters.is_empty()
+    }
+
     /// The verdict for a consumer that has, or may have, messages past `max_deliver`.
     pub(super) fn dead_letters(&self, consumer: &str, stream: &JetStreamStream) -> Option<Ruled> {
         let (verdict, amount) = match *self.dead_letters.get(consumer)? {
             0 => (Verdict::Keep, "an unknown number of messages".to_owned()),
-            count => {
-                (Verdict::Report, format!("up to {count} messages (about {} bytes)", stream.estimate_bytes(count)))
-            }
+            messages => (
+                Verdict::Report,
+                format!("up to {} (about {})", count(messages, "message"), show_size(stream.estimate_bytes(messages))),
+            ),
         };
         let message = format!(
             "{amount} reached max_deliver and are kept for dead-letter handling; process and remove them, \

@@ -1,7 +1,7 @@
 //! Purges the messages of a stream that are older than a rule's `ttl`. The server does this itself for streams with
 //! `max_age`; this covers streams without it, and never passes a reader that still needs the messages.
 
-use trimtab_events::internal::count;
+use trimtab_events::internal::units::{show_seconds, show_size};
 use trimtab_events::{
     Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate,
     Verdict,
@@ -38,6 +38,19 @@ pub(super) fn evaluate(
     Some(purge(log, stream, policy, &rule, context).unwrap_or_else(Evaluation::from))
 }
 
+/// The label, protection or rule that keeps a whole stream.
+pub fn stream_protection(
+    subject: &str,
+    stream: &JetStreamStream,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Option<Reason> {
+    let label = stream.keep.as_ref().map(|label| reason("protected", keep_label("stream", label)));
+    label
+        .or_else(|| policy.protection(context.target, subject, None, context.now_ms))
+        .or_else(|| kept_by(policy.effective_rule(context.target, subject, false, None).as_deref()))
+}
+
 /// Names the settings that a rule with a `ttl` lacks.
 fn missing_settings(rule: &Rule) -> Ruled {
     let missing = match (rule.overrides, rule.allow_unguarded) {
@@ -45,7 +58,7 @@ fn missing_settings(rule: &Rule) -> Ruled {
         (false, true) => "override = true",
         (false, false) => "override = true and allow_unguarded = true",
     };
-    let message = format!("rule {} has no effect on a stream yet; add {missing} to purge old messages", rule.name);
+    let message = format!("{} has no effect on a stream yet; add {missing} to purge old messages", rule.label());
     (Verdict::Report, reason("ttl", message))
 }
 
@@ -80,11 +93,7 @@ fn purge(
     if stream.owner != StreamOwner::User {
         return skip("protected", "the stream is internal to the NATS server, a client library or trimtab");
     }
-    if let Some(label) = &stream.keep {
-        return keep("protected", keep_label("stream", label));
-    }
-    let protection = policy.protection(context.target, &log.subject, None, context.now_ms);
-    if let Some(reason) = protection.or_else(|| kept_by(Some(rule))) {
+    if let Some(reason) = stream_protection(&log.subject, stream, policy, context) {
         return Err((Verdict::Keep, reason));
     }
     match stream.retention {
@@ -118,13 +127,14 @@ fn purge(
     let begin = stream.first.saturating_sub(1);
     let old = aged.first_younger.saturating_sub(1).min(stream.last).min(stream.until.unwrap_or(u64::MAX));
     let slowest = slowest_reader(log, stream)?.filter(|(floor, _)| *floor < old);
+    let age = show_seconds(aged.age_s);
     if old <= begin {
-        return nothing("ttl", format!("the stream has no message older than {} s", aged.age_s));
+        return nothing("ttl", format!("the stream has no message older than {age}"));
     }
-    let expired = format!("messages up to sequence {old} are older than {} s", aged.age_s);
+    let expired = format!("messages up to sequence {old} are older than {age}");
     if let Some(why) = report_only {
         let bytes = stream.estimate_bytes((old - begin).min(stream.messages));
-        return report("ttl", format!("{expired} (about {bytes} bytes), but {why}"));
+        return report("ttl", format!("{expired} (about {}), but {why}", show_size(bytes)));
     }
     if let Some((_, name)) = slowest.as_ref().filter(|(floor, _)| *floor <= begin) {
         return keep("ttl", format!("{expired}, but {name} still needs them"));
@@ -132,10 +142,10 @@ fn purge(
     let to = slowest.as_ref().map_or(old, |(floor, _)| *floor);
     let in_one_step = limits::size_bound(stream, rule);
     if in_one_step <= begin {
-        let largest = stream.largest;
+        let largest = show_size(stream.largest);
         return keep(
             "ttl",
-            format!("{expired}, but the size of rule {} keeps them (a message can have {largest} bytes)", rule.name),
+            format!("{expired}, but the size of {} keeps them (a message can have {largest})", rule.label()),
         );
     }
     let keep_bytes = rule.retention_bytes.filter(|_| in_one_step < to).map(i64::unsigned_abs);
@@ -143,14 +153,14 @@ fn purge(
     let above_size = i64::try_from(stream.bytes.saturating_sub(keep_bytes.unwrap_or(0))).unwrap_or(i64::MAX);
     let bytes = stream.estimate_bytes(messages).min(above_size);
     let message = format!(
-        "messages up to sequence {to} (about {bytes} bytes) are older than {} s, and no known reader needs them",
-        aged.age_s
+        "messages up to sequence {to} (about {}) are older than {age}, and no known reader needs them",
+        show_size(bytes)
     );
     if rule.action == Action::Report {
         return report("ttl", message);
     }
     if bytes < rule.min_reclaim_bytes {
-        return Err(below_min_reclaim(rule, format!("about {}", count(bytes, "byte"))));
+        return Err(below_min_reclaim(rule, format!("about {}", show_size(bytes))));
     }
     let mut one = Evaluation::from((Verdict::Purge, reason("ttl", message)));
     one.bytes = bytes;

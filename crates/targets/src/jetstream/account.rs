@@ -155,13 +155,13 @@ impl Account {
         stream: &str,
         age_s: Option<i64>,
         freshness: Freshness,
-    ) -> Result<Option<(JetStreamStream, Vec<Reader>)>> {
+    ) -> Result<Option<(StreamDetails, Vec<Reader>)>> {
         let Some(mut details) = self.stream_info(limiter, stream).await? else { return Ok(None) };
         if let (Some(age_s), Some(ages)) = (age_s, &details.ages) {
             details.stream.aged = self.aged(limiter, stream, &details, age_s, ages).await?;
         }
         match self.readers(limiter, stream, &details, age_s.is_some(), freshness).await {
-            Ok(readers) => Ok(Some((details.stream, readers))),
+            Ok(readers) => Ok(Some((details, readers))),
             Err(e) if e.class == Class::Gone => Ok(None),
             Err(e) => Err(e),
         }
@@ -240,7 +240,7 @@ impl Account {
     /// Pages are addressed by offset, which shifts when consumers are created or deleted. Each page must therefore
     /// overlap the previous one, or the listing resumes at an earlier offset. Results are merged by name, so no
     /// consumer is missed or counted twice.
-    async fn consumers(&self, limiter: &RateLimiter, stream: &str) -> Result<Vec<Consumer>> {
+    pub(super) async fn consumers(&self, limiter: &RateLimiter, stream: &str) -> Result<Vec<Consumer>> {
         let tail = format!("CONSUMER.LIST.{}", check_name(stream)?);
         let read = async |offset: usize| {
             let response = self.read(limiter, &tail, &json!({ "offset": offset })).await?;

@@ -7,7 +7,7 @@
 //! 3. Poll it for a few seconds. On any waiting pull, subscriber, acknowledgement or change, resume it and skip the
 //!    action.
 //! 4. Check the consumer a final time, pass the executor's last check, and send the request.
-//! 5. Resume the consumer and measure the freed space.
+//! 5. Resume the consumer and measure the freed space. A large deletion also needs a [sweep](super::sweep).
 //!
 //! From before step 1 until after step 4, trimtab also subscribes to the consumer's pull and acknowledgement subjects,
 //! if it has the permission. This detects pulls that are too short to appear in the consumer's state.
@@ -25,13 +25,16 @@ use std::time::{Duration, Instant};
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use trimtab_events::internal::large_deletion;
 use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, Log, Position, SubscriberCandidate, Verdict};
 
 use super::admin::{ClientTraffic, ConsumerAdmin};
-use super::freed::{self, StreamSize};
+use super::freed::Waits;
 use super::inventory::JetStreamInventory;
 use super::names::StreamName;
 use super::purge;
+use super::readers::may_be_dead_letters;
+use super::release::Release;
 use super::responses::ConsumerInfo;
 use super::unanswered::Unanswered;
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
@@ -192,7 +195,7 @@ impl JetStreamAct {
         {
             effect.left_at = read_position(&admin, request.consumer.as_deref()).await;
             self.resume_all(&admin, &pauses, &mut effect).await;
-            request.measure(&admin, &mut effect).await;
+            request.release.finish(&admin, Waits::LARGE, &mut effect).await;
             return Ok(effect);
         }
         done.map(|()| effect)
@@ -225,7 +228,7 @@ impl JetStreamAct {
         &'a self,
         admin: &ConsumerAdmin<'_>,
         consumers: &mut [PausedConsumer],
-        action: &Action<'_>,
+        action: &Action<'a>,
         effect: &mut Effect,
         unanswered: &mut Option<Unanswered<'a>>,
     ) -> Result<()> {
@@ -293,17 +296,15 @@ impl JetStreamAct {
             }
         }
         let verdict = action.decision.verdict;
+        let state = consumers.first().and_then(|consumer| consumer.info.state());
+        let release = Release { decision: action.decision, state, end, before };
         if let Err(e) = called {
-            let request = Unanswered { verdict, consumer: subject, end, before, _stream_lock: guard };
+            let request = Unanswered { release, consumer: subject, _stream_lock: guard };
             *unanswered = (e.class == Class::Transient).then_some(request);
             return Err(e);
         }
-        effect.aim = Some(Position::of_sequence(end));
-        let size = |stream: JetStreamStream| StreamSize { messages: stream.messages, bytes: stream.bytes };
-        let read_size = || async move { admin.stream_info().await.ok().map(size) };
-        let freed = freed::measure(size(before), self.times.settle, read_size).await;
-        effect.freed_bytes = freed.bytes;
-        effect.notes.extend(freed.note(action.decision.bytes, self.times.settle));
+        let waits = Waits { start: self.times.settle, quiet: Duration::from_millis(10), total: self.times.settle };
+        release.finish(admin, waits, effect).await;
         if verdict != Verdict::DeleteSubscription {
             effect.left_at = read_position(admin, subject.as_deref()).await;
         }
@@ -342,6 +343,12 @@ impl JetStreamAct {
         }
         if action.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= position) {
             return Ok(Err(skipped("changed", "the stream has shrunk to the size that its rule keeps", false)));
+        }
+        if action.decision.verdict == Verdict::DeleteSubscription
+            && large_deletion::is_large(&stream, position)
+            && admin.readers().await?.1.iter().any(may_be_dead_letters)
+        {
+            return Ok(Err(skipped("changed", large_deletion::ENDANGERS_DEAD_LETTERS, false)));
         }
         if let Err(why) = self.check_in_time(action) {
             return Ok(Err(why));

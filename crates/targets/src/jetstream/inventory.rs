@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
+use trimtab_events::internal::byte_causes::StoredPart;
 use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, JetStreamStream, Log, Scope, SubscriberCandidate, split_subscriber};
 
 use super::account::{Account, Reader};
+use super::causes::Diagnosis;
 use super::copies::Freshness;
 use super::fingerprint;
 use super::names::StreamName;
+use super::responses::StreamLayout;
 use super::scope::ScopeFilter;
 use crate::text::counted;
 use crate::{Inventory, Item, ReadsOf, Shard};
@@ -26,6 +30,8 @@ pub struct JetStreamInventory {
     accounts: Vec<Account>,
     pub(super) limiter: Arc<RateLimiter>,
     max_age: MaxAgeLookup,
+    /// Saves a plan a second request for the stream that it has just read.
+    last_read: Mutex<Option<(StreamName, StreamLayout)>>,
 }
 
 impl JetStreamInventory {
@@ -48,6 +54,7 @@ impl JetStreamInventory {
                 accounts,
                 limiter,
                 max_age: Arc::new(|_| None),
+                last_read: Mutex::default(),
                 matches: FilterMatches::default(),
             }),
         }
@@ -68,7 +75,9 @@ impl JetStreamInventory {
     async fn read(&self, name: &StreamName, freshness: Freshness) -> Result<Option<SubscriberCandidate>> {
         let age_s = (self.max_age)(&name.subject());
         let read = self.account(&name.account)?.stream(&self.limiter, &name.stream, age_s, freshness).await?;
-        Ok(read.map(|(stream, consumers)| candidate(name, stream, consumers)))
+        let Some((details, consumers)) = read else { return Ok(None) };
+        *self.last_read.lock() = Some((name.clone(), details.layout));
+        Ok(Some(candidate(name, details.stream, consumers)))
     }
 }
 
@@ -162,6 +171,22 @@ impl Inventory for JetStreamInventory {
             };
             let name = StreamName::of_subject(log).ok_or_else(invalid)?;
             Ok(self.read(&name, Freshness::Now).await?.map(|log| Candidate::Subscriber(Box::new(log))))
+        }
+        .boxed()
+    }
+
+    fn stored_parts<'a>(
+        &'a self,
+        log: &'a SubscriberCandidate,
+        released: &'a [&'a str],
+    ) -> BoxFuture<'a, Vec<StoredPart>> {
+        async move {
+            let (Log::JetStream(stream), Some(name)) = (&log.log, StreamName::of_subject(&log.subject)) else {
+                return Vec::new();
+            };
+            let Ok(account) = self.account(&name.account) else { return Vec::new() };
+            let layout = self.last_read.lock().as_ref().filter(|(last, _)| *last == name).map(|(_, layout)| *layout);
+            Diagnosis { account, limiter: &self.limiter, name: &name.stream, log, stream, released }.run(layout).await
         }
         .boxed()
     }

@@ -8,6 +8,7 @@ mod account;
 mod act;
 mod admin;
 mod api;
+mod causes;
 mod copies;
 mod fingerprint;
 mod freed;
@@ -18,8 +19,10 @@ mod names;
 mod options;
 mod purge;
 mod readers;
+mod release;
 mod responses;
 mod scope;
+mod sweep;
 mod unanswered;
 mod undo;
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use trimtab_events::internal::units::show_size;
 use trimtab_events::subjects::overlap;
 use trimtab_events::{ImpliedReader, JetStreamStream};
 
@@ -55,7 +56,7 @@ pub(super) async fn in_steps(
         if purged >= to || stream.first > to {
             return Ok((to, None));
         } else if next <= purged.max(stream.first.saturating_sub(1)) {
-            break format!("another step could leave fewer than {keep_bytes} bytes");
+            break format!("another step could leave less than {}", show_size(keep_bytes));
         } else if started.elapsed() > STEPS_FOR {
             break format!("one action purges for at most {} s, and the next scan continues", STEPS_FOR.as_secs());
         }

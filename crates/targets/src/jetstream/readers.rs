@@ -39,7 +39,7 @@ impl Consumer {
     /// The server does not say which they are, and the acknowledgement floor moves past them. A purge of any
     /// overlapping subject also makes the server forget them. So the entry needs all messages on the consumer's
     /// subjects.
-    fn dead_letters(&self, stream: &JetStreamStream) -> Option<Reader> {
+    pub(super) fn dead_letters(&self, stream: &JetStreamStream) -> Option<Reader> {
         let state = self.listed.1.present()?;
         // The server does not count them with a single delivery. Before 2.14, it also forgets them at a restart or
         // leader change: an interest stream then drops them, and a limits stream keeps them.
@@ -82,6 +82,11 @@ fn implied_reader(reader: ImpliedReader<'_>, state: JetStreamConsumer) -> Reader
     subscriber.class = SubscriberClass::System;
     subscriber.progress = Evidence::Present(state.floor.to_string());
     (subscriber, Evidence::Present(state))
+}
+
+/// Whether a reader stands for messages past `max_deliver`, or is unknown.
+pub(super) fn may_be_dead_letters((reader, state): &Reader) -> bool {
+    state.present().is_none() || matches!(ImpliedReader::parse(&reader.name), Some(ImpliedReader::DeadLetters(_)))
 }
 
 /// Whether trimtab ever removes messages of this stream.

@@ -89,6 +89,16 @@ struct StreamConfig {
     deny_purge: bool,
     #[serde(default)]
     max_msg_size: i64,
+    #[serde(default)]
+    max_age: i64,
+    #[serde(default)]
+    max_bytes: i64,
+    #[serde(default)]
+    max_msgs: i64,
+    #[serde(default)]
+    max_msgs_per_subject: i64,
+    #[serde(default)]
+    storage: String,
     metadata: Option<BTreeMap<String, Box<RawValue>>>,
 }
 
@@ -100,6 +110,9 @@ struct StreamState {
     last_seq: u64,
     first_ts: Option<String>,
     last_ts: Option<String>,
+    #[serde(default)]
+    num_subjects: u64,
+    subjects: Option<BTreeMap<String, u64>>,
 }
 
 /// `STREAM.MSG.GET`
@@ -139,10 +152,25 @@ impl ServerVersion {
     }
 }
 
+/// How a stream stores its messages. A limit of 0 or less is unset.
+#[derive(Clone, Copy)]
+pub(super) struct StreamLayout {
+    pub(super) max_age_ns: i64,
+    pub(super) max_bytes: i64,
+    pub(super) max_msgs: i64,
+    pub(super) max_msgs_per_subject: i64,
+    pub(super) is_in_memory: bool,
+    /// The number of subjects that have messages.
+    pub(super) subjects: u64,
+}
+
 /// A stream without its readers.
 pub(super) struct StreamDetails {
     pub(super) stream: JetStreamStream,
     pub(super) ages: Option<Ages>,
+    pub(super) layout: StreamLayout,
+    /// The number of messages by subject, if it was requested.
+    pub(super) subjects: Option<BTreeMap<String, u64>>,
     /// Its options that make it report-only.
     pub(super) restricting: Vec<String>,
     version: Option<ServerVersion>,
@@ -220,7 +248,15 @@ impl StreamInfo {
             aged: None,
             until: None,
         };
-        Ok(StreamDetails { stream, ages, restricting, version })
+        let layout = StreamLayout {
+            max_age_ns: config.max_age,
+            max_bytes: config.max_bytes,
+            max_msgs: config.max_msgs,
+            max_msgs_per_subject: config.max_msgs_per_subject,
+            is_in_memory: config.storage == "memory",
+            subjects: state.num_subjects,
+        };
+        Ok(StreamDetails { stream, ages, layout, subjects: state.subjects, restricting, version })
     }
 }
 
@@ -351,6 +387,11 @@ impl ConsumerInfo {
         self.ack_floor.stream_seq
     }
 
+    /// The position and filters, unless the response is invalid.
+    pub(super) fn state(&self) -> Option<JetStreamConsumer> {
+        self.read().ok()?.listed.1.present().cloned()
+    }
+
     /// The state that an undo needs, for the audit log.
     pub(super) fn evidence(&self) -> Value {
         json!({
@@ -459,7 +500,8 @@ impl ConsumerInfo {
         };
         Ok(Consumer {
             listed: (subscriber, Evidence::Present(consumer)),
-            max_deliver: config.get("max_deliver")?.unwrap_or(0),
+            // Ordered consumers set `max_deliver`, but without acknowledgements no delivery can fail.
+            max_deliver: if config.text("ack_policy")? == "none" { 0 } else { config.get("max_deliver")?.unwrap_or(0) },
             redelivered: self.num_redelivered.unsigned_abs(),
             restricting: options::restricting(options::CONSUMER, &config.0),
         })

@@ -66,7 +66,7 @@ fn stale_consumer_is_only_reported_without_allow_unguarded() {
         let guarded_rule = Rule { action, ..rule() };
         assert_eq!(verdicts(&one_abandoned(), vec![guarded_rule.clone()]), ["nothing", "report"], "{action:?}");
         let reasons = reasons(&one_abandoned(), vec![guarded_rule], 1);
-        assert!(reasons.contains("98000 bytes could be freed"), "{reasons}");
+        assert!(reasons.contains("95.7 KiB could be freed"), "{reasons}");
         assert_eq!(reasons.contains("allow_unguarded"), action != Action::Report, "{reasons}");
     }
     let guarded_rule = Rule { action: Action::Report, ..unguarded_rule() };
@@ -83,14 +83,14 @@ fn each_exempt_consumer_has_its_reason() {
     type Change = fn(&mut SubscriberCandidate);
     let cases: [(&str, &str, &str, Change); 17] = [
         ("keep", "paused", "until it is resumed", |log| consumer_mut(log, 1).paused_until_ms = Some(NOW + 1000)),
-        ("keep", "inactive-threshold", "after 3600 s", |log| {
+        ("keep", "inactive-threshold", "after 1 hour", |log| {
             consumer_mut(log, 1).inactive_threshold_ms = Some(3_600_000)
         }),
         ("keep", "protected", "trimtab.keep = \"billing\"", |log| consumer_mut(log, 1).keep = Some("billing".into())),
         ("keep", "protected", "trimtab.keep = \"\"", |log| stream_mut(log).keep = Some(String::new())),
         ("skip", "protected", "internal to the NATS server", |log| stream_mut(log).owner = StreamOwner::System),
         ("skip", "protected", "belongs to trimtab", |log| stream_mut(log).owner = StreamOwner::Trimtab),
-        ("skip", "protected", "system itself", |log| log.subscribers[1].class = SubscriberClass::System),
+        ("skip", "protected", "mirror or source", |log| log.subscribers[1].class = SubscriberClass::System),
         ("skip", "work-queue", "until a consumer acknowledges it", |log| {
             stream_mut(log).retention = StreamRetention::WorkQueue
         }),
@@ -100,7 +100,7 @@ fn each_exempt_consumer_has_its_reason() {
         ("nothing", "limits", "holds no data", |log| stream_mut(log).retention = StreamRetention::Limits),
         ("nothing", "sealed", "no message can be removed", |log| stream_mut(log).sealed = true),
         ("nothing", "caught-up", "has acknowledged all its messages", |log| consumer_mut(log, 1).pending = 0),
-        ("keep", "online", "1 consumer is connected", |log| log.subscribers[1].connected = Evidence::Present(1)),
+        ("keep", "online", "a client is connected", |log| log.subscribers[1].connected = Evidence::Present(1)),
         ("skip", "unknown", "a node is down", |log| {
             stream_mut(log).consumers[1] = Evidence::Unknown("a node is down".into());
         }),

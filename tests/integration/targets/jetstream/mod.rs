@@ -3,7 +3,9 @@
 
 mod actions;
 mod api;
+mod causes;
 mod cluster;
+mod deletion;
 mod fixture;
 mod listing;
 mod operator;

@@ -280,7 +280,7 @@ pub(crate) async fn internal_streams_are_never_changed() {
         }
         let explain = operator.explain();
         for item in explain["items"].as_array().unwrap() {
-            assert_eq!(item["reasons"][0]["rule"], "protected", "{item}");
+            assert!(matches!(item["reasons"][0]["rule"].as_str(), Some("protected" | "stored")), "{item}");
         }
     }
     assert_eq!(states(&fixture, &names).await, before);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
+use trimtab_events::internal::byte_causes::StoredPart;
 use trimtab_events::names::Alias;
-use trimtab_events::{Candidate, Replication, Scope};
+use trimtab_events::{Candidate, Replication, Scope, SubscriberCandidate};
 use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Changes, Finding, Inventory, Item, ReadsOf, Result, Shard};
 
@@ -82,6 +83,14 @@ impl Inventory for TrackedInventory {
 
     fn referenced_bytes(&self) -> Option<u64> {
         self.inner.referenced_bytes()
+    }
+
+    fn stored_parts<'a>(
+        &'a self,
+        log: &'a SubscriberCandidate,
+        released: &'a [&'a str],
+    ) -> BoxFuture<'a, Vec<StoredPart>> {
+        self.inner.stored_parts(log, released)
     }
 
     fn loading(&self) -> Option<&dyn Loading> {

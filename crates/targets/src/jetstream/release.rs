@@ -1,0 +1,121 @@
+//! Follows an executed reset, deletion or purge until its messages are gone, and reports if they stay.
+
+use std::time::Duration;
+
+use trimtab_events::internal::large_deletion;
+use trimtab_events::subjects::covers;
+use trimtab_events::{Decision, JetStreamConsumer, JetStreamStream, Position, Verdict};
+use trimtab_target_api::{Class, Effect, Result};
+
+use super::admin::ConsumerAdmin;
+use super::freed::{Freed, StreamSize, Waits};
+use super::sweep::{self, Sweeper};
+
+/// A reset, deletion or purge that was sent.
+pub(super) struct Release<'a> {
+    pub(super) decision: &'a Decision,
+    /// The consumer's earlier state. `None` for a purge of messages that no consumer needs.
+    pub(super) state: Option<JetStreamConsumer>,
+    /// The last released sequence.
+    pub(super) end: u64,
+    /// The stream at the final check.
+    pub(super) before: JetStreamStream,
+}
+
+impl Release<'_> {
+    /// Records the freed bytes, and marks the effect as pending if the messages stay.
+    pub(super) async fn finish(&self, admin: &ConsumerAdmin<'_>, waits: Waits, effect: &mut Effect) {
+        effect.aim = Some(Position::of_sequence(self.end));
+        let mut freed = Freed::new(StreamSize::of(&self.before), self.end);
+        let deleted = self.state.as_ref().filter(|own| {
+            self.decision.verdict == Verdict::DeleteSubscription && large_deletion::is_large(&self.before, own.floor)
+        });
+        freed.measure(waits, || read_size(admin)).await;
+        let mut sharers = Vec::new();
+        if !freed.is_complete() && (deleted.is_some() || !freed.is_confirmed()) {
+            sharers = self.read_sharers(admin).await;
+        }
+        let is_held = |own: &JetStreamConsumer| {
+            let floor = own.floor.max(self.before.first.saturating_sub(1));
+            sharers.iter().any(|(_, other)| other.floor <= floor && covers(&other.filters, &own.filters))
+        };
+        if let Some(own) = deleted.filter(|own| !freed.is_complete() && !is_held(own)) {
+            if let Err(e) = Box::pin(self.sweep(admin, own, &mut freed, effect)).await
+                && freed.messages < own.pending.saturating_add(own.ack_pending)
+            {
+                effect.pending = true;
+                effect.notes.push(format!("the consumer is deleted, but its backlog may still be stored: {e}"));
+            }
+        } else if !freed.is_confirmed() && sharers.is_empty() {
+            // A replicated stream removes messages after the response.
+            freed.measure(Waits { start: Waits::LARGE.start, ..waits }, || read_size(admin)).await;
+        }
+        effect.freed_bytes = freed.bytes;
+        let note = match (freed.doubt(), sharers.first()) {
+            // The last action on a shared backlog frees it, or is pending.
+            (Some(_), Some((name, _))) => {
+                format!("the backlog is freed by the action on consumer {name:?}, which shares it")
+            }
+            (Some(doubt), None) => {
+                effect.pending = true;
+                format!("{doubt}; a new plan shows what holds its messages")
+            }
+            (None, _) if freed.is_unfinished => {
+                "the stream was still shrinking, so more may be freed than reported".to_owned()
+            }
+            (None, _) => return,
+        };
+        effect.notes.push(note);
+    }
+
+    /// The other stale consumers of the decision that still hold released messages.
+    async fn read_sharers(&self, admin: &ConsumerAdmin<'_>) -> Vec<(String, JetStreamConsumer)> {
+        let mut sharers = Vec::new();
+        let Some(consume) = &self.decision.consume else { return sharers };
+        for stale in consume.stale.iter().filter(|stale| stale.subscription != consume.subscription) {
+            admin.limiter.acquire().await;
+            let state = admin.info(&stale.subscription).await.ok().flatten().and_then(|info| info.state());
+            let state = state.filter(|state| state.holds() && state.floor < self.end);
+            sharers.extend(state.map(|state| (stale.subscription.clone(), state)));
+        }
+        sharers
+    }
+
+    /// Removes the backlog that a large deletion has left.
+    async fn sweep(
+        &self,
+        admin: &ConsumerAdmin<'_>,
+        own: &JetStreamConsumer,
+        freed: &mut Freed,
+        effect: &mut Effect,
+    ) -> Result<()> {
+        let waits = Waits { quiet: Duration::from_secs(1), ..Waits::LARGE };
+        if self.before.can_reset {
+            let swept = async {
+                let sweeper = Sweeper::create(admin, &self.before, own).await?;
+                let reset = sweeper.reset(admin).await;
+                // The server responds only after the last removal, which can outlast the request.
+                let may_run = !reset.as_ref().is_err_and(|e| e.class != Class::Transient);
+                let earlier = freed.messages;
+                if may_run {
+                    freed.measure(waits, || read_size(admin)).await;
+                }
+                effect.notes.extend(sweeper.delete(admin).await);
+                if freed.messages > earlier { Ok(()) } else { reset }
+            };
+            match swept.await {
+                Err(e) if e.class == Class::Refused => {
+                    effect.notes.push(format!("cannot use a temporary consumer: {e}"))
+                }
+                result => return result,
+            }
+        }
+        let purged = sweep::purge(admin, &self.before, own, self.end).await;
+        freed.measure(Waits { start: waits.quiet, ..waits }, || read_size(admin)).await;
+        purged
+    }
+}
+
+async fn read_size(admin: &ConsumerAdmin<'_>) -> Option<StreamSize> {
+    admin.stream_info().await.ok().as_ref().map(StreamSize::of)
+}
