@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::http;
 use crate::ports::Port;
 use crate::process::Process;
-use crate::trimtab::{CommandOutput, binary, spawn_command, start};
+use crate::trimtab::{CommandOutput, binary, in_terminal, spawn_command, start};
 
 /// Runs a page's commands as a reader would. Long-running commands stay in the background while later ones run.
 pub struct DocCommandRunner {
@@ -111,7 +111,10 @@ impl DocCommandRunner {
         if !args.contains(&"--state-dir") {
             command.arg("--state-dir").arg(&self.state);
         }
-        // Accept the default at every prompt.
+        if args[0] == "apply" {
+            command = in_terminal(&command, "yes\n");
+        }
+        // Accept the default at every other prompt.
         let answers = self.state.join("answers");
         std::fs::write(&answers, "\n".repeat(50)).expect("writing the answers");
         command.stdin(File::open(&answers).expect("opening the answers"));

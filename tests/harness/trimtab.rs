@@ -137,6 +137,15 @@ pub fn spawn_command(mut command: Command) -> Running {
     Running { child: command.spawn().expect("starting trimtab") }
 }
 
+/// Makes `command` run in a terminal, where `keys` answer an approval prompt. All output arrives as standard output.
+pub fn in_terminal(command: &Command, keys: &str) -> Command {
+    let mut outer = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/harness/in-terminal"));
+    outer.arg(keys).arg(command.get_program()).args(command.get_args());
+    outer.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    outer.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
+    outer
+}
+
 impl Running {
     /// Its process id.
     pub fn pid(&self) -> u32 {

@@ -33,6 +33,6 @@ pub use crate::activity::spelling::is_stored_spelling;
 pub use crate::activity::sweep::Sweep;
 pub use crate::activity::visits::{Role, discount_loads, record_visit};
 pub use crate::documents::{Listing, put, put_if};
-pub use crate::scans::limits::sufficient_caps;
+pub use crate::scans::limits::{describe_excess, sufficient_caps};
 pub use crate::scans::progress::scan_stop;
 pub use crate::scans::stops::{Stop, Stops};

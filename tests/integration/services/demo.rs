@@ -12,7 +12,9 @@ fn run_demo(path: &str) -> CommandOutput {
     let own_bus = TcpListener::bind("127.0.0.1:0").unwrap();
     own_bus.set_nonblocking(true).unwrap();
     let url = format!("nats://{}", own_bus.local_addr().unwrap());
-    let ended = spawn(directory.path(), &["demo"], &[("PATH", path), ("TRIMTAB_NATS__URL", &url)]).wait().exits(0);
+    let ended = spawn(directory.path(), &["demo"], &[("PATH", path), ("COLUMNS", "80"), ("TRIMTAB_NATS__URL", &url)])
+        .wait()
+        .exits(0);
     assert!(own_bus.accept().is_err(), "the demo connected to the user's bus");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "the demo wrote to the user's state directory");
     ended

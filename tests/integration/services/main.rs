@@ -16,6 +16,7 @@ mod metrics;
 mod mock_binary_port;
 mod nats_cli;
 mod pauses;
+mod plan_view;
 mod protection_store;
 mod protections;
 mod pulsar_admin_api;

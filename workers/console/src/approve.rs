@@ -25,7 +25,7 @@ use trimtab_runtime::sign::Signer;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::source;
 use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_scanner::plan::exceeded_limit;
+use trimtab_scanner::internal::{Excess, find_excess};
 use trimtab_state::caps::Caps;
 use trimtab_state::internal::scans::{ScanRecord, TargetScans};
 use trimtab_state::scans::Gate;
@@ -74,8 +74,10 @@ impl Console {
         }
         // Executors enforce `max_acts` and `max_bytes` even for an approved plan.
         let bounds = Caps { max_share: 1.0, ..*caps };
-        if let Some(why) = exceeded_limit(head, &index.notes_of(selection), selection.proposed, index.scan, &bounds) {
-            return blocker(format!("{why}; or exclude some items"));
+        match self.excess(index, selection, &bounds) {
+            Some(Excess::Limit(why)) => return blocker(format!("{why}; exclude some items, or apply the plan file")),
+            Some(Excess::Stop(why)) => return blocker(why),
+            None => {}
         }
         if let PlanDispatcher::Signed { .. } = &self.parts.hands {
             let leader = self.parts.scans.leader(&self.parts.target).await?;
@@ -97,10 +99,12 @@ impl Console {
                 return blocker(format!("executors accept no decisions because the last scan is stopped: {why}"));
             }
         }
-        Ok(Obstacles {
-            blocker: None,
-            limit: exceeded_limit(head, &index.notes_of(selection), selection.proposed, index.scan, caps),
-        })
+        let limit = self.excess(index, selection, caps).map(|(Excess::Limit(why) | Excess::Stop(why))| why);
+        Ok(Obstacles { blocker: None, limit })
+    }
+
+    pub(super) fn excess(&self, index: &PlanIndex, selection: &Selection, caps: &Caps) -> Option<Excess> {
+        find_excess(&index.head, &index.notes_of(selection), selection.proposed, self.terms.system(), caps)
     }
 }
 

@@ -29,6 +29,9 @@ async fn guard(
 ) -> Response {
     let path = request.uri().path().to_owned();
     let api = path.starts_with("/api/");
+    // A target's routes see the path without their base.
+    let page = request.uri().path_and_query().filter(|_| !is_mutating(&request));
+    let page = format!("{}{}", site.base, page.map_or("/", |page| page.as_str()));
     let user = site.access.authenticate(peer, request.headers());
     let error = site.check_request(&request, user.as_ref());
     let response = match error {
@@ -44,7 +47,7 @@ async fn guard(
     let mut response = match response.extensions().get::<HttpError>() {
         Some(error) if api => api::error_response(error),
         Some(error) if error.status == StatusCode::UNAUTHORIZED && site.access.has_login() => {
-            (StatusCode::SEE_OTHER, [(header::LOCATION, "/login")]).into_response()
+            (StatusCode::SEE_OTHER, [(header::LOCATION, pages::login_url(&page))]).into_response()
         }
         Some(error) => pages::error_page(&site, user.as_ref(), error),
         None => response,

@@ -49,7 +49,7 @@ pub(super) async fn live(State(console): State<Arc<Console>>) -> Result<Response
 /// Renders the `rows` event, unless there is no action.
 async fn render_rows(console: &Console) -> Result<String, Failure> {
     let acts = console.acts(None).await?.acts;
-    let rows = html! { @for act in &acts { (pages::act_row(console.base(), act)) } };
+    let rows = html! { @for act in &acts { (pages::escape_direction(pages::act_row(console.base(), act))) } };
     Ok(if acts.is_empty() { String::new() } else { render_event("rows", "", rows) })
 }
 
@@ -125,7 +125,7 @@ fn render_update(console: &Console, update: &AuditUpdate) -> Bytes {
         let act = console.act_view(act.clone());
         // A later row with the same ID replaces this one.
         let id = format!("id: {}\n", pages::row_id(&act));
-        text.push_str(&render_event("act", &id, pages::act_row(console.base(), &act)));
+        text.push_str(&render_event("act", &id, pages::escape_direction(pages::act_row(console.base(), &act))));
     }
     if let Some(approved) = console.approved_now(&update.outcomes) {
         text.push_str(&render_event("approved", "", pages::approved_card(console.base(), &approved, console.terms)));

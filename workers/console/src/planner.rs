@@ -33,6 +33,9 @@ pub trait PlanOrigin: Send + Sync {
     /// The shell command that executes a plan file.
     fn apply_command(&self, file: &Path) -> Option<String>;
 
+    /// The name of the target's section in the configuration, if it has one.
+    fn section_name(&self) -> Option<&str>;
+
     /// Whether this process must stop before that command can run.
     fn blocks_apply(&self) -> bool;
 }
@@ -202,13 +205,14 @@ impl PlanRunner {
             spool.push(&item);
             self.items.fetch_add(1, Ordering::Relaxed);
         };
-        let (planned, mut notes, _) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
+        let (planned, mut notes, backlogs) =
+            planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
         notes.warnings.iter().for_each(|warning| warn!("{warning}"));
         let path = self.store.lock().index_path(scan.id);
         self.origin.iter().try_for_each(|origin| origin.record(&mut notes, &fingerprint)).map_err(io_failure(&path))?;
         let head = planner.head(identity, self.scope.clone(), now_ms, &planned);
         let mut index = PlanIndex::build(&path, head, scan, spool.lines().map_err(io_failure(&path))?)?;
-        index.notes = notes;
+        (index.notes, index.backlogs) = (notes, backlogs);
         let exclusions = self.store.lock().exclusions.clone();
         let exclusions = exclusions.recognise(planner.inventory.as_ref(), &fingerprint).await?;
         let mut store = self.store.lock();

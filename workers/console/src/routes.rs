@@ -41,7 +41,7 @@ fn target_routes(console: Arc<Console>) -> Router {
         .route("/record/check", post(commands::verify_log))
         .route("/scans/confirm", post(commands::confirm))
         .route("/scans/stop", post(commands::stop))
-        .route("/protect", post(commands::protect))
+        .route("/protect", post(pages::submit_protection))
         .route("/dead/retry", post(commands::retry))
         .route("/dead/drop", post(commands::discard));
     pages

@@ -13,6 +13,10 @@ impl Terms {
         Terms(system)
     }
 
+    pub(crate) fn system(self) -> &'static Profile {
+        self.0
+    }
+
     /// The terms for one resource. Targets can share an audit log, so a name's scheme takes precedence.
     pub(crate) fn for_resource(self, subject: &str) -> Terms {
         Profile::of_subject(subject).map_or(self, Terms)

@@ -3,7 +3,9 @@
 mod backlogs;
 mod bookies;
 mod causes;
-mod limits;
+pub(crate) mod digest;
+pub(crate) mod limits;
+mod packed;
 mod planner;
 pub(crate) mod reader;
 mod spool;

@@ -18,10 +18,11 @@
 //! background. A process that exits before then interrupts them, as SIGKILL would. To wait for them, call
 //! [`Client::stop`] and await the call instead.
 
-pub(crate) mod apply;
+mod apply;
 mod audit;
 mod client;
 mod error;
+pub(crate) mod execution;
 pub(crate) mod plan;
 pub(crate) mod planning;
 mod protect;

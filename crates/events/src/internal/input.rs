@@ -85,6 +85,24 @@ impl Input {
         self.read_or_recall(&path).and_then(decode).map_err(|cause| self.error(&path, cause))
     }
 
+    /// Passes the content that [`Input::read`] would return to `consume`, once. Only UTF-16 is held in memory.
+    pub fn stream<T>(self, path: &Path, consume: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<T, InputError> {
+        let (limit, too_large) = (self.limit_mib() << 20, Cause::TooLarge { limit_mib: self.limit_mib() });
+        let read = || {
+            let (mut file, mut start) = (File::open(locate(path))?.take(limit + 1), Vec::new());
+            if file.get_ref().metadata()?.len() > limit {
+                return Err(too_large);
+            }
+            file.by_ref().take(1024).read_to_end(&mut start)?;
+            if matches!(start[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+                file.read_to_end(&mut start)?;
+            }
+            let consumed = consume(&mut decode(start)?.as_slice().chain(&mut file))?;
+            if file.limit() == 0 { Err(too_large) } else { Ok(consumed) }
+        };
+        read().map_err(|cause| self.error(path, cause))
+    }
+
     /// For a library that opens the file itself: the file, or a copy if it is a pipe or has a byte order mark.
     pub fn plain_file(self, path: &Path) -> Result<PathBuf, InputError> {
         static COPIES: Memo<Vec<u8>, Arc<File>> = Memo::new();

@@ -90,6 +90,16 @@ pub fn check_volume(report: &ScanReport, resources: Resources, caps: &Caps) -> O
     })
 }
 
+/// Every limit of [`check_volume`] that is exceeded, without a next step.
+pub fn describe_excess(report: &ScanReport, resources: Resources, caps: &Caps) -> Option<String> {
+    let exceeded = [
+        check_totals(Proposed { bytes: 0, ..report.proposed }, caps),
+        check_totals(Proposed { acts: 0, ..report.proposed }, caps),
+        check_share(report, resources, caps).filter(|_| report.scope.topic.is_none()),
+    ];
+    exceeded.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
+}
+
 /// `caps`, with `max_acts`, `max_bytes` and `max_share` raised as far as the scan needs.
 pub fn sufficient_caps(report: &ScanReport, resources: Resources, caps: &Caps) -> Caps {
     let share = Shares::of(report, resources).largest();
@@ -134,6 +144,7 @@ fn above_limit(amount: String, limit: &str) -> String {
 struct Shares {
     /// Of the kind of resource that is affected most.
     resources: f64,
+    affected: u64,
     total: u64,
     noun: String,
     /// `None` if the total is unknown, which counts as 100 %.
@@ -156,6 +167,7 @@ impl Shares {
         };
         Shares {
             resources: share(affected, total),
+            affected: affected.min(total),
             total,
             noun,
             bytes: byte_share(report.proposed.bytes, report.bytes),
@@ -178,7 +190,7 @@ impl Shares {
         let effect = if bytes >= self.resources {
             format!("delete {share} of the scanned bytes")
         } else {
-            format!("affect {share} of the {} ({} scanned)", self.noun, self.total)
+            format!("affect {} of {} {}", self.affected, self.total, self.noun)
         };
         format!("the actions would {effect}, more than the limit of {limit} (max_share)")
     }
@@ -253,11 +265,11 @@ mod tests {
             let why = check_shrink(&report(target, 0, 0), Some(2), &caps).unwrap();
             assert!(why.starts_with(&format!("the number of {logs} fell from 2 to 1 ")), "{why}");
             let why = check_caps(&report(target, 3, 0), 4, None, &caps).unwrap();
-            assert!(why.contains(&format!("75.0 % of the {resources} (4 scanned)")), "{why}");
+            assert!(why.contains(&format!("3 of 4 {resources}")), "{why}");
         }
         let survey = Some(SurveyReport { ledgers: 5, ..SurveyReport::default() });
         let why = check_caps(&ScanReport { survey, ..report("pulsar", 3, 0) }, 0, None, &caps).unwrap();
-        assert!(why.contains("60.0 % of the ledgers (5 scanned)"), "{why}");
+        assert!(why.contains("3 of 5 ledgers"), "{why}");
     }
 
     #[test]

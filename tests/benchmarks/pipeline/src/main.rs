@@ -14,6 +14,7 @@ mod measure;
 mod orphans;
 mod paint;
 mod pipeline;
+mod plan_file;
 mod readers;
 mod rules;
 mod sample_page;
@@ -37,6 +38,8 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   limiter   seconds=60 limit=200    operations counted at ZooKeeper, with one scanner process and with two
   snapshot  rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan from a generated snapshot against gzip -dc
+  plan-file binary=FILE actions=100000 rounds=3
+                                    the memory and time of `show` and `apply` for a plan, against Python's json.load
   history   rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan that records subscriber activity against one that does not
             live=20000 limit=0      the same on a real ZooKeeper with `live` topics, at `limit` operations/s
@@ -96,6 +99,7 @@ fn main() -> Result<()> {
         "brokers" => brokers::run(&options),
         "limiter" => limiter::run(&options),
         "snapshot" => snapshot::run(&options),
+        "plan-file" => plan_file::run(&options),
         "audit-log" => audit_log::run(&options),
         "attach" => attach::run(&options),
         "history" => history::run(&options),

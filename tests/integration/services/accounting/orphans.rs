@@ -27,8 +27,7 @@ fn kept_orphans_have_sizes_from_the_first_scan() {
     assert_eq!(&cli.succeed(&["run", "--apply"]).json()["accounting"]["orphans"], sizes);
 
     let text = run(&cli.state(), &["plan", "--explain", "--config", &cli.config_file()]).exits(0).out;
-    for part in
-        ["Nothing can be reclaimed now", "2 unreferenced ledgers with 2.0 KiB", "size_bytes=1000", "size_bytes=unknown"]
+    for part in ["Nothing can be reclaimed now", "2 unreferenced ledgers with 2.0 KiB", "size: 1000 B", "size: unknown"]
     {
         assert!(text.contains(part), "{part}: {text}");
     }

@@ -55,7 +55,10 @@ pub(super) fn each_topic_has_its_own_write_quorum_and_copies(cluster: &mut Clust
 
     seed_topic(cluster, "t/n/offloaded", &[Copies::Tiered], 31, 2);
     let out = text(&cli, &["run", "--apply"]).exits(0).out;
-    assert!(out.contains("bookies 0 B.\nDeletion requested: tiered storage 1000 B."), "{out}");
+    assert!(
+        out.contains("0 B on bookies after compaction, and 1000 B offloaded") && out.contains("not verified"),
+        "{out}"
+    );
     assert_eq!(text(&cli, &["audit", "list"]).exits(0).out.matches("deletion requested").count(), 2);
 }
 
@@ -73,7 +76,7 @@ pub(super) fn unknown_sizes_make_a_lower_bound(cluster: &mut Cluster) {
     assert_eq!(complete, [true, false, false]);
     assert_eq!(figures(&cli.plan(&["--topic", "persistent://t/n/lost"])), json!([2000, null, 1000]));
     let out = text(&cli, &["plan"]).exits(0).out;
-    assert!(out.contains("bookies at least") && out.contains("tiered storage at least 1000 B"), "{out}");
+    assert!(out.contains("That is at least") && out.contains("at least 1000 B offloaded"), "{out}");
 }
 
 pub(super) fn apply_reports_what_was_freed_and_not_the_plan(cluster: &mut Cluster) {
@@ -88,7 +91,7 @@ pub(super) fn apply_reports_what_was_freed_and_not_the_plan(cluster: &mut Cluste
     cluster.put("/namespace/t/n/0x00000000_0xffffffff", b"{}");
     cli.protect("persistent://t/n/protected");
     let out = text(&cli, &["apply", &cli.path("plan.json")]).exits(4).out;
-    let freed = "Storage freed: logical 0 B, bookies about 3.0 KiB (1000 B before replication), tiered storage none.";
+    let freed = "Storage freed: about 3.0 KiB on bookies after compaction;";
     assert!(out.contains(freed) && out.contains("`trimtab disk`"), "{out}");
     assert_eq!(["t/n/partly", "t/n/protected"].map(|topic| cluster.ledgers(topic)), [10..13, 20..23]);
     let repeated = text(&cli, &["apply", &cli.path("plan.json")]).exits(4).out;

@@ -20,7 +20,8 @@ pub(super) fn plan_shows_what_a_move_discards(cluster: &mut Cluster) {
     assert_eq!((parts(&plan), &plan["accounting"]["holders"]), ([4000, 1000, 0, 0], &json!({})));
     assert_eq!(actions(&plan)[1]["reasons"][1]["inputs"], json!({ "entries": "30", "undo": "no" }));
     let out = text(&cli, &["plan"]).exits(0).out;
-    assert!(out.contains("up to 30 unacknowledged entries") && out.contains("cannot be undone"), "{out}");
+    assert!(out.starts_with("2 actions would free 3.9 KiB"), "{out}");
+    assert!(out.contains("Up to 30 unacknowledged entries") && out.contains("cannot be undone"), "{out}");
 }
 
 pub(super) fn one_partition_speaks_for_the_subscription(cluster: &mut Cluster) {

@@ -71,7 +71,14 @@ async fn viewer_cannot_change_anything() {
     let (fixture, alice, bob) = with_tokens().await;
     for path in ["/", "/plan", "/live", "/story?about=x"] {
         let response = fixture.get(path).await;
-        assert_eq!((response.status, response.header("location")), (303, "/login"), "{path}");
+        assert!(response.status == 303 && response.header("location").starts_with("/login"), "{path}");
+        assert_eq!(fixture.get(response.header("location")).await.field("next"), path);
+    }
+    for (next, expected) in
+        [("/plan?acts=true", "/plan?acts=true"), ("//a.invalid", "/"), ("/\\a.invalid", "/"), ("/\t/a", "/")]
+    {
+        let response = fixture.post_with("/login", &[("token", &bob), ("next", next)], &[SAME_ORIGIN]).await;
+        assert_eq!(response.header("location"), expected);
     }
     assert_eq!(fixture.get("/api/v1/overview").await.status, 401);
     assert_eq!(fixture.get("/login").await.status, 200);

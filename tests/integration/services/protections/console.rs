@@ -26,7 +26,7 @@ impl Console {
         Console { process, port }
     }
 
-    fn url(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.port.address())
     }
 

@@ -33,14 +33,12 @@ fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
         assert_eq!(protect(name).matches(COMMAND).count(), 1, "{name}");
     }
     let plan = run(&cli.state(), &["plan", "--config", &cli.config_file()]).exits(0).out;
-    for part in [
-        COMMAND,
-        "Brokers may delete",
-        "Side effects of actions",
-        "vendor_cleanup",
-        "migrated",
-        "acme/vendor/a and 1 more",
-    ] {
+    for part in [COMMAND, "Brokers may delete", "2 actions can make a broker remove more", "4 unsafe-load"] {
+        assert_eq!(plan.matches(part).count(), 1, "{part}: {plan}");
+    }
+    // Without an action, the plan gives the cause of each refusal.
+    let plan = run(&cli.state(), &["plan", "--exclude", "acme/quota", "--config", &cli.config_file()]).exits(0).out;
+    for part in ["vendor_cleanup", "migrated", "acme/vendor/a and 1 more"] {
         assert_eq!(plan.matches(part).count(), 1, "{part}: {plan}");
     }
     let console = Console::start(&cli, &["console"]);

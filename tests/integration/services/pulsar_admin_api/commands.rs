@@ -70,17 +70,3 @@ fn console_shows_the_plan() {
     get("/").unwrap();
     assert_eq!(stored_topics(&broker), before);
 }
-
-#[test]
-fn printed_apply_command_has_the_limits_that_the_plan_needs() {
-    for limits in [&[][..], &["--max-share", "1"], &["--max-share", "0.1", "--max-acts", "1", "--max-bytes", "1KiB"]] {
-        let (broker, cli) = (start_broker(2), Cli::new(Store::Sqlite, ""));
-        let plan = ["plan", "--from", &broker.url(), "--config", &cli.config_file(), "-o", &cli.path("plan.json")];
-        let planned = trimtab::run(&cli.state(), &[&plan, limits].concat()).exits(0);
-        let (_, line) = planned.out.split_once("To execute it: trimtab ").unwrap();
-        assert_eq!(line.contains("--max-acts"), limits.contains(&"--max-acts"), "{line}");
-        let line = line.replace(&format!("--state-dir {}", cli.state().display()), "");
-        let applied = trimtab::run(&cli.state(), &line.split_whitespace().collect::<Vec<_>>()).exits(0);
-        assert!(applied.out.contains("2 done"), "{applied:?}");
-    }
-}

@@ -29,9 +29,9 @@ fn jetstream_plan_lists_largest_holders_and_a_working_rule() {
     let now_ms = Clock::system().now_ms();
     let out = text(&cli, &["plan", "--now", &days_after(now_ms, 3)]).exits(0).out;
     let listed = rows(&out, "$G/");
-    assert_eq!(listed.len(), 10, "{out}");
+    assert_eq!(listed.len(), 5, "{out}");
     assert!(listed[0].starts_with("$G/A[B] o[l]\"d 5 670 B 3 d") && listed[0].ends_with("keep (no rule)"), "{out}");
-    assert!(out.contains("and 2 more") && out.contains("2 streams\n12 consumers"), "{out}");
+    assert!(out.contains("and 7 more"), "{out}");
     assert_lacks(&out, &["Nothing to reclaim", "topic", "ledger", "cursor", "subscriber", "leaf nodes"]);
 
     cli.configure(&(target_config(&server) + &printed_rules(&out)));
@@ -68,7 +68,7 @@ fn hedwig_plan_lists_largest_holders_and_a_working_rule() {
     // One topic of the snapshot is damaged.
     let out = text(&cli, &[&["plan", "--now", &days_after(HEDWIG_NOW_MS, 0)], &source[..]].concat()).exits(4).out;
     let listed = rows(&out, "local/t").into_iter().chain(rows(&out, "local/ns"));
-    assert_eq!(listed.count(), 10, "{out}");
+    assert_eq!(listed.count(), 5, "{out}");
     assert_eq!(rows(&out, "local/t01-idle"), ["local/t01-idle idle 200 unknown 40 d keep (no rule)"], "{out}");
     assert_lacks(&out, &[" 0 B", "cursor", "namespace"]);
 

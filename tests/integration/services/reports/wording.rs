@@ -26,11 +26,11 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
         assert_lacks(out, &["topic", "ledger", "cursor", "subscriber", "namespace", "bookie"]);
     }
     assert!(
-        outputs[0].starts_with("2 actions would free") && outputs[0].contains("2 streams: 2 purge\n"),
+        outputs[0].starts_with("2 actions would free") && outputs[1].contains("2 streams: 2 purge\n"),
         "{}",
         outputs[0]
     );
-    assert!(outputs[3].find("leaf nodes") < outputs[3].find("done"), "{}", outputs[3]);
+    assert!(outputs[3].find("leaf nodes") < outputs[3].find("\ndone"), "{}", outputs[3]);
     assert_lacks(&text(&cli, &["run", "--apply"]).exits(0).out, &["topic", "ledger", "cursor", "leaf nodes", "bookie"]);
 
     cli.plan(&[]);

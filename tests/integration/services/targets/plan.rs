@@ -68,7 +68,7 @@ fn plans_are_summed_and_a_target_that_is_down_is_unknown() {
     assert_eq!((east.purged(), west.purged()), (vec![], vec![]));
 
     // The printed command applies the plan of one target.
-    let commands: Vec<_> = partial.out.lines().filter_map(|line| line.split_once("To execute it: trimtab ")).collect();
+    let commands: Vec<_> = partial.out.lines().filter_map(|line| line.split_once("  trimtab ")).collect();
     assert_eq!(commands.len(), 2, "{partial:?}");
     let words: Vec<_> = commands[1].1.split(' ').collect();
     let applied = std::process::Command::new(trimtab_tests::trimtab::binary()).args(words).output().unwrap();

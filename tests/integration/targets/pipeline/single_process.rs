@@ -50,7 +50,7 @@ pub(super) fn single_process_frees_exactly_the_due_ledgers(fixture: &Fixture, re
     let scan = &stopped.rsplit_once("trimtab confirm ").unwrap().1[..36];
     let _ = run(state, &["confirm", scan, "--by", "anna"]).exits(4);
     let ran = trimtab(&limited);
-    assert!(ran.out.contains("; deleted ") && ran.out.contains("Storage freed: bookies"), "{ran:?}");
+    assert!(ran.out.contains("; deleted ") && ran.out.contains("on bookies after compaction"), "{ran:?}");
     assert!(!ran.out.contains("tiered storage none"), "{ran:?}");
     let after = fixture.lists();
     for id in assert_expected_losses(&seeded, &after) {

@@ -3,15 +3,18 @@
 use axum::extract::Query;
 use maud::{Markup, html};
 use trimtab_events::Verdict;
+use trimtab_runtime::internal::printable;
+use trimtab_scanner::internal::view::{Block, Detail, LOSSES_TITLE};
 
 use super::plan::{left_out_cause, side_effects};
 use super::plan_file::file_section;
 use super::plan_notes::waiting_actions;
+use super::plan_view::{blocks, plain_points, rest_section, unsecured_warning};
 use super::storage::storage_figures;
 use super::{Caller, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag, totals};
 use crate::access::{Grade, User};
 use crate::approve::Obstacles;
-use crate::plan_index::{Item, SelectedItems, Selection};
+use crate::plan_index::Item;
 use crate::planner::Review;
 use crate::{Console, HttpError};
 
@@ -28,7 +31,10 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
     let Obstacles { blocker, limit } = console.obstacles(index, selection).await?;
     let (acts, ledgers, freed) = totals(selection.proposed);
     let (id, terms) = (index.scan.id.to_string(), console.terms);
-    let mut question = confirmation_text(selection, named, terms);
+    let (of, selected) = (index.clone(), selection.clone());
+    let losses = console.blocking(move || of.losses_of(&selected)).await?;
+    let losses = losses.describe(&index.notes_of(selection), terms.system(), Detail::Brief);
+    let mut question = confirmation_text(&review, &losses, terms);
     let target = console.filter.as_ref().map(|filter| &filter.target);
     if let Some(target) = target {
         question = format!("Target {target}: {question}");
@@ -47,13 +53,8 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
             (waiting_actions(index))
             (storage_figures(index.selected_storage()))
             @for warning in &index.notes.warnings { p class="note warn" { "Warning: " (warning) } }
-            @if let (loads @ 1.., more_ledgers, more_bytes) = totals(selection.side_effects) {
-                p class="note warn" {
-                    (count(loads, "action")) " can make a broker remove more by its own policies"
-                    @if more_ledgers > 0 { ", including " (terms.amount(more_ledgers, more_bytes)) }
-                    ". See the side effects in the list of actions."
-                }
-            }
+            @if !losses.is_empty() { div class="note warn" id="losses" { h2 { (LOSSES_TITLE) } (blocks(&losses)) } }
+            (unsecured_warning(base, index))
             @if !index.head.complete {
                 p class="note warn" { "Some metadata could not be read: " (index.head.problems.join("; ")) }
             }
@@ -87,6 +88,7 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
         (item_table(base, "Marked as stale, with no action in this plan", &named.marks, selection.marks, &marked))
         (item_table(base, "Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
         (other_exclusions(&console, &user, &review))
+        (rest_section(&console, index))
         section class="card" {
             h2 { "Plan details" }
             dl class="facts" {
@@ -95,7 +97,7 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
                 dt { "Expires" } dd { (format_time(index.head.expires_ms)) }
                 dt { "Policy" } dd { code { (index.head.policy) } }
                 dt { "Plan" } dd { code { (id) } }
-                dt { "Digest" } dd { code { (selection.digest) } }
+                dt { "Selection" } dd { code { (selection.digest) } }
             }
         }
     };
@@ -126,13 +128,20 @@ fn other_exclusions(console: &Console, user: &User, review: &Review) -> Markup {
 }
 
 /// The text of the confirmation dialog, which names as many items as fit.
-fn confirmation_text(selection: &Selection, named: &SelectedItems, terms: Terms) -> String {
+fn confirmation_text(review: &Review, losses: &[Block], terms: Terms) -> String {
+    let Review { index, selection, items: named, .. } = review;
     let (acts, ledgers, freed) = totals(selection.proposed);
     let mut message = format!("Execute {} to free {}", count(acts, "action"), terms.amount(ledgers, freed));
     if selection.marks > 0 {
         message += &format!(", and mark {}", terms.count_stale(selection.marks));
     }
     message += "?\n";
+    if !losses.is_empty() {
+        message += &format!("\n{LOSSES_TITLE}:\n{}", plain_points(losses));
+    }
+    for warning in index.notes.warnings.iter().take(MAX_IN_DIALOG) {
+        message += &format!("\nWarning: {}\n", printable(warning));
+    }
     for (what, items, all) in [
         ("Actions", &named.acts, acts),
         ("Marked", &named.marks, selection.marks),
@@ -140,7 +149,7 @@ fn confirmation_text(selection: &Selection, named: &SelectedItems, terms: Terms)
     ] {
         let some: Vec<&str> = items.iter().take(MAX_IN_DIALOG).map(|item| item.subject.as_str()).collect();
         if !some.is_empty() {
-            message += &format!("\n{what}: {}{}", some.join(", "), and_more(some.len(), all));
+            message += &format!("\n{what}: {}{}", printable(&some.join(", ")), and_more(some.len(), all));
         }
     }
     message

@@ -14,7 +14,7 @@ pub(super) fn script(advice: &Advice) -> Markup {
 pub(super) fn unsecured_section(console: &Console) -> Markup {
     let plan = console.plan_runner.latest().filter(|plan| plan.head.survey.is_none());
     html! {
-        @if let Some(holds) = plan.as_ref().map(|plan| &plan.unsecured).filter(|holds| !holds.is_empty()) {
+        @if let Some(holds) = plan.as_ref().map(|plan| &plan.items.unsecured).filter(|holds| !holds.is_empty()) {
             section class="card" id="unsecured" {
                 h2 { (UnsecuredHolds::TITLE) }
                 @for namespace in holds.namespaces() {

@@ -1,6 +1,7 @@
 //! The frame of every page: the navigation, the target switcher and the confirmation message.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use trimtab_runtime::terminal::escape;
 
 use crate::access::User;
 use crate::site::{Site, base_of};
@@ -33,6 +34,16 @@ fn flash_message(code: Option<&str>) -> Option<&'static str> {
     })
 }
 
+/// Shows control and direction characters in text as escapes. Attributes keep them, because forms submit names.
+pub(crate) fn escape_direction(markup: Markup) -> Markup {
+    if escape(&markup.0).len() == markup.0.len() {
+        return markup;
+    }
+    // Every `<` and `>` belongs to a tag, because the templates have escaped the others.
+    let parts = markup.0.split_inclusive('>').map(|part| part.split_at(part.find('<').unwrap_or(part.len())));
+    PreEscaped(parts.flat_map(|(text, tag)| [escape(text), tag.into()]).collect())
+}
+
 impl Site {
     /// `path` is the entry of the navigation bar that the page belongs to.
     pub(super) fn page(
@@ -50,7 +61,7 @@ impl Site {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { (title) " · trimtab" @if let Some(target) = &self.target { " " (target) } }
+                    title { (escape(title)) " · trimtab" @if let Some(target) = &self.target { " " (target) } }
                     link rel="stylesheet" href=(self.assets.css);
                     script src=(self.assets.js) defer {}
                 }
@@ -75,7 +86,7 @@ impl Site {
                     }
                     main id="main" {
                         @if let Some(message) = flash_message(flash) { p class="note good" role="status" { (message) } }
-                        (body)
+                        (escape_direction(body))
                     }
                     footer { "trimtab " (env!("CARGO_PKG_VERSION")) }
                 }

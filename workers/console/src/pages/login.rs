@@ -2,28 +2,47 @@
 
 use std::sync::Arc;
 
+use axum::extract::Query;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
 use maud::{Markup, html};
 
-use super::PageResult;
+use super::{PageResult, percent_encode};
 use crate::HttpError;
 use crate::access::User;
 use crate::commands::{Fields, Pairs};
 use crate::site::Site;
 
-pub(crate) async fn login(Extension(site): Extension<Arc<Site>>) -> PageResult {
-    Ok(login_page(&site, false))
+/// The login page that leads on to `page`.
+pub(crate) fn login_url(page: &str) -> String {
+    if page == "/" { "/login".to_owned() } else { format!("/login?next={}", percent_encode(page)) }
 }
 
-fn login_page(site: &Site, failed: bool) -> Markup {
+/// The page to open after the login. Anything that a browser could read as another site is ignored.
+fn next_page(fields: &Fields) -> &str {
+    let is_plain = |page: &str| page.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    fields
+        .optional("next")
+        .filter(|page| page.starts_with('/') && !page.starts_with("//") && is_plain(page))
+        .unwrap_or("/")
+}
+
+pub(crate) async fn login(
+    Extension(site): Extension<Arc<Site>>,
+    Query(query): Query<Vec<(String, String)>>,
+) -> PageResult {
+    Ok(login_page(&site, false, next_page(&Fields(query))))
+}
+
+fn login_page(site: &Site, failed: bool, next: &str) -> Markup {
     let body = html! {
         h1 { "Log in" }
         section class="card" {
             @if failed { p class="note bad" role="alert" { "Unknown token." } }
             @if site.access.has_login() {
                 form method="post" action="/login" class="row" {
+                    input type="hidden" name="next" value=(next);
                     label class="field" {
                         "Your token"
                         input type="password" name="token" required autocomplete="current-password" autofocus;
@@ -38,14 +57,14 @@ fn login_page(site: &Site, failed: bool) -> Markup {
 
 /// Starts a session.
 pub(crate) async fn log_in(Extension(site): Extension<Arc<Site>>, Form(fields): Pairs) -> Result<Response, HttpError> {
-    let token = Fields(fields);
+    let fields = Fields(fields);
     let failed = |e| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{e}"));
-    match site.access.log_in(token.required("token")?).map_err(failed)? {
-        Some(cookie) => with_cookie(&cookie, "/"),
+    match site.access.log_in(fields.required("token")?).map_err(failed)? {
+        Some(cookie) => with_cookie(&cookie, next_page(&fields)),
         None => {
             // Tokens are too long to guess, but slow down attempts anyway.
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-            Ok((StatusCode::UNAUTHORIZED, login_page(&site, true)).into_response())
+            Ok((StatusCode::UNAUTHORIZED, login_page(&site, true, next_page(&fields))).into_response())
         }
     }
 }

@@ -1,16 +1,40 @@
 //! Stale subscribers in their grace period, and protections.
 
 use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 
 use super::holds::unsecured_section;
 use super::{Caller, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
-use crate::Console;
 use crate::access::{Grade, User};
+use crate::commands::{self, Fields};
 use crate::views::{MarkView, ProtectionView};
+use crate::{Console, HttpError};
 use trimtab_runtime::clock::ago;
 
 pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<FlashQuery>) -> PageResult {
+    marks_page(&console, &user, query, None).await
+}
+
+/// Shows a refused protection in its form, so that it can be corrected.
+pub(crate) async fn submit_protection(Caller(console, user): Caller, fields: Fields) -> Result<Response, HttpError> {
+    match commands::protect(Caller(console.clone(), user.clone()), Fields(fields.0.clone())).await {
+        Err(error) if error.status == StatusCode::BAD_REQUEST => {
+            let page = marks_page(&console, &user, FlashQuery::default(), Some((&error, &fields))).await?;
+            Ok((error.status, page).into_response())
+        }
+        result => result.map(IntoResponse::into_response),
+    }
+}
+
+async fn marks_page(
+    console: &Console,
+    user: &User,
+    query: FlashQuery,
+    refused: Option<(&HttpError, &Fields)>,
+) -> PageResult {
+    let typed = |name: &str| refused.and_then(|(_, fields)| fields.optional(name));
     let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);
@@ -19,6 +43,7 @@ pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<Fla
         @if let Some(warning) = warning.flatten().filter(|_| query.done.as_deref() == Some("protected")) {
             p class="note warn" role="alert" { (warning) "." }
         }
+        @if let Some((error, _)) = refused { p class="note bad" role="alert" { (error.message) } }
         h1 { "Grace periods and protections" }
         section class="card" {
             h2 { "Marked as stale" }
@@ -29,7 +54,7 @@ pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<Fla
                         th { "Name" } th { "Marked" } th { "Grace period ends" } th class="n" { "Frees" }
                         th { "Protection" }
                     } }
-                    tbody { @for mark in &found.marks { (mark_row(&console, &user, mark, now)) } }
+                    tbody { @for mark in &found.marks { (mark_row(console, user, mark, now)) } }
                 } }
             }
         }
@@ -39,26 +64,29 @@ pub(crate) async fn marks(Caller(console, user): Caller, Query(query): Query<Fla
             @else {
                 div class="scroll" { table class="stack" {
                     thead { tr { th { "Name" } th { "Added by" } th { "Expires" } th { "Manage" } } }
-                    tbody { @for one in &found.protections { (protection_row(&console, &user, one, now)) } }
+                    tbody { @for one in &found.protections { (protection_row(console, user, one, now)) } }
                 } }
             }
         }
-        (unsecured_section(&console))
+        (unsecured_section(console))
         @if user.grade == Grade::Operator {
             section class="card" {
                 h2 { "Add a protection" }
                 form method="post" action={ (base) "/protect" } class="row" {
-                    (console.site.form(&user))
+                    (console.site.form(user))
                     label class="field" {
-                        "Name or glob" input name="subject" required placeholder=(terms.example_name()) size="44";
+                        "Name or glob"
+                        input name="subject" value=[typed("subject")] required placeholder=(terms.example_name()) size="44";
                     }
-                    label class="field" { "Last day (empty: no expiry)" input type="date" name="until"; }
+                    label class="field" {
+                        "Last day (empty: no expiry)" input type="date" name="until" value=[typed("until")];
+                    }
                     button { "Protect" }
                 }
             }
         }
     };
-    Ok(console.site.page(Some(&user), "/marks", "Grace periods and protections", query.done.as_deref(), body))
+    Ok(console.site.page(Some(user), "/marks", "Grace periods and protections", query.done.as_deref(), body))
 }
 
 fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup {

@@ -6,6 +6,7 @@ use trimtab_events::Verdict;
 
 use super::acts::acts_table;
 use super::plan_notes::{orphan_sizes, waiting_actions};
+use super::plan_view::{rest_section, unsecured_warning};
 use super::storage::{storage_figures, tiered_note};
 use super::{
     Caller, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed, status_label,
@@ -49,19 +50,16 @@ pub(crate) async fn overview(Caller(console, user): Caller, Query(query): Query<
                 a href={ (base) "/acts" } { "See the outcomes" } ", or refresh the plan to see what remains."
             }
         }
-        @if plan.as_ref().is_some_and(|plan| plan.unsecured.namespaces().next().is_some()) {
-            p class="note warn" {
-                "Pulsar's own policies may delete protected data. " a href={ (base) "/marks#unsecured" } { "Secure it" }
-            }
-        }
-        @if let Some(plan) = &plan { (waiting_actions(plan)) }
+        @if let Some(plan) = &plan { (unsecured_warning(base, plan)) (waiting_actions(plan)) }
         @match &plan {
             Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), &Vec::from_iter(plan.reported()), terms))),
             None if awaits_plan || planning.since_ms.is_some() => p class="card" data-awaits-plan[awaits_plan] { "The first plan is being created." },
             None if planning.can_plan => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
         }
-        @if let Some(plan) = &plan { (orphan_sizes(plan)) }
+        @if let Some(plan) = &plan {
+            @if plan.head.survey.is_some() { (orphan_sizes(plan)) } @else { (rest_section(&console, plan)) }
+        }
         section class="card" {
             div class="row spread" { h2 { "Recent actions" } a href={ (base) "/acts" } { "All actions" } }
             (acts_table(base, &acts, OVERVIEW_ACTIONS, true))
@@ -89,15 +87,16 @@ fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Te
     };
     let largest: Vec<Totals> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
     let marked = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
+    let actions = plan.total.items.saturating_sub(marked);
     let acting: Vec<Totals> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
     html! {
         section class="card" {
             div class="row spread" {
                 div {
-                    p class="big" { (terms.size(plan.total.bytes)) }
+                    p class="big" { @if actions > 0 { (terms.size(plan.total.bytes)) } @else { "Nothing now" } }
                     p class="quiet" {
                         @if plan.total.ledgers > 0 { "in " (count(plan.total.ledgers, "ledger")) ", " }
-                        "by " (count(plan.total.items.saturating_sub(marked), "action"))
+                        @if actions > 0 { "by " (count(actions, "action")) } @else { "No action frees data" }
                         @if marked > 0 { ", and " (terms.count_stale(marked)) " to mark" }
                         ". Scanned: " (terms.count_resources(plan.topics))
                         @if plan.scanned_bytes > 0 { ", " (terms.size(signed(plan.scanned_bytes))) " (one replica)" } "."

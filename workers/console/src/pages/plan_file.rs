@@ -9,7 +9,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use serde::Deserialize;
-use trimtab_scanner::plan::exceeded_limit;
+use trimtab_scanner::internal::Excess;
 
 use super::Caller;
 use crate::files::io_failure;
@@ -21,8 +21,7 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 pub(super) fn file_section(console: &Console, review: &Review) -> Markup {
     let Review { index, selection, file, .. } = review;
     let origin = console.plan_runner.origin.as_deref();
-    let limit =
-        exceeded_limit(&index.head, &index.notes_of(selection), selection.proposed, index.scan, &console.parts.caps);
+    let excess = console.excess(index, selection, &console.parts.caps);
     html! {
         section class="card" {
             h2 { "Plan file" }
@@ -41,8 +40,8 @@ pub(super) fn file_section(console: &Console, review: &Review) -> Markup {
                         }
                         p { code id="apply-command" { (command) } }
                     }
-                    @if let Some(why) = limit {
-                        p class="note warn" { "A safety limit would stop " code { "trimtab apply" } ": " (why) "." }
+                    @if let Some(Excess::Limit(why)) = excess {
+                        p class="note warn" { "The command asks for an approval, because " (why) "." }
                     }
                     a class="button" href={ (console.base()) "/plan/file?digest=" (selection.digest) } { "Download" }
                 }

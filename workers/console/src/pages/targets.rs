@@ -69,7 +69,10 @@ fn size(bytes: Option<i64>) -> String {
 
 fn target_row(target: &TargetView) -> Markup {
     let (base, plan) = (base_of(&target.name), target.plan.as_ref());
-
+    let mut found = target.attention.as_ref().map(|all| conditions(all, target.system)).unwrap_or_default();
+    if plan.is_some_and(|plan| plan.exceeds_limit && plan.approved_by.is_none()) {
+        found.push(("/plan/approve", "The plan exceeds a safety limit".to_owned()));
+    }
     let state = match target.state {
         TargetState::Unknown => "unknown",
         TargetState::Planning => "planning",
@@ -94,7 +97,6 @@ fn target_row(target: &TargetView) -> Markup {
             td class="n" data-label="Freed" { (size(target.freed_bytes)) }
             td class="name" data-label="Needs attention" {
                 @if let Some(cause) = &target.cause { div { (cause) } }
-                @let found = target.attention.as_ref().map(|all| conditions(all, target.system)).unwrap_or_default();
                 @for (page, text) in &found { div { a href={ (base) (page) } { (text) } } }
                 @if found.is_empty() && target.cause.is_none() { "nothing" }
             }

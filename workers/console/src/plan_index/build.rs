@@ -8,8 +8,8 @@ use rusqlite::{Connection, params};
 use trimtab_events::internal::FromJson;
 use trimtab_events::internal::load::LOAD_EFFECTS;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
-use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
+use trimtab_scanner::internal::view::ItemSummary;
 use trimtab_scanner::plan::group_of_item;
 
 use super::selection::hash_decision;
@@ -62,7 +62,7 @@ impl PlanIndex {
         db.execute_batch(TABLES).map_err(index_failure)?;
         let all = db.transaction().map_err(index_failure)?;
         let mut categories = Vec::new();
-        let mut unsecured = UnsecuredHolds::default();
+        let mut items = ItemSummary::default();
         {
             let mut row = all
                 .prepare(
@@ -82,7 +82,7 @@ impl PlanIndex {
                 let reason = first.map_or("", |reason| reason.rule.as_ref());
                 let category = intern_category(&mut categories, item.verdict.name(), acts, reason);
                 let load_effects = item.reasons.iter().find(|reason| reason.rule == LOAD_EFFECTS);
-                unsecured.add(&item);
+                items.add(&item);
                 row.execute(params![
                     id,
                     item.subject,
@@ -122,7 +122,8 @@ impl PlanIndex {
             notes: PlanNotes::default(),
             scan,
             summary,
-            unsecured,
+            items,
+            backlogs: Default::default(),
             shown,
             selected_storage: Mutex::default(),
             categories,

@@ -25,8 +25,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals, Verdict};
-use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
+use trimtab_scanner::internal::view::ItemSummary;
+use trimtab_scanner::plan::Backlogs;
 use trimtab_target_api::Class;
 
 pub(crate) use paging::{Filter, Page, PageCursor, PagePosition};
@@ -97,7 +98,8 @@ pub(crate) struct PlanIndex {
     /// The scan reference that the plan's decisions carry.
     pub(crate) scan: ScanRef,
     pub(crate) summary: Summary,
-    pub(crate) unsecured: UnsecuredHolds,
+    pub(crate) items: ItemSummary,
+    pub(crate) backlogs: Backlogs,
     /// The rendered summary, cached on first use.
     pub(crate) shown: OnceLock<Markup>,
     /// What the selection frees, once a user has changed it.

@@ -6,6 +6,7 @@ use trimtab_events::internal::FromJson;
 use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Decision, PlanItem, PlanNotes, Proposed, Verdict};
 use trimtab_runtime::worker::Failure;
+use trimtab_scanner::internal::view::Losses;
 use trimtab_target_api::Class;
 
 use super::{COLUMNS, Item, PlanIndex, index_failure, read_item};
@@ -113,6 +114,18 @@ impl PlanIndex {
         let mut notes = self.notes.clone();
         notes.side_effects = Some(Proposed { acts: 0, ..selection.side_effects }).filter(|sum| sum.ledgers > 0);
         notes
+    }
+
+    /// What the selected actions discard.
+    pub(crate) fn losses_of(&self, selection: &Selection) -> Result<Losses, Failure> {
+        if selection.left_out == 0 {
+            return Ok(self.items.losses.clone());
+        }
+        let mut losses = Losses::default();
+        for id in &selection.ids {
+            losses.add(&self.decision(*id)?);
+        }
+        Ok(losses)
     }
 
     /// Reads one decision and verifies its hash.

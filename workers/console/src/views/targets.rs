@@ -5,10 +5,12 @@ use serde::Serialize;
 use trimtab_events::Verdict;
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::worker::Failure;
+use trimtab_scanner::internal::find_excess;
 use uuid::Uuid;
 
 use super::{Attention, PlanView};
 use crate::group::Member;
+use crate::plan_index::PlanIndex;
 use crate::{Console, ConsoleGroup};
 
 /// All targets of the console.
@@ -78,6 +80,8 @@ pub(crate) struct TargetPlanView {
     pub(crate) bytes: Option<i64>,
     /// Whether every resource was read and evaluated.
     pub(crate) complete: bool,
+    /// Whether the whole plan exceeds a safety limit.
+    pub(crate) exceeds_limit: bool,
     /// The user who approved the plan. Its figures then predate its execution.
     pub(crate) approved_by: Option<String>,
 }
@@ -119,7 +123,7 @@ async fn view_of(member: &Member) -> TargetView {
 
 impl Console {
     async fn complete_view(&self, view: &mut TargetView) -> Result<(), Failure> {
-        view.plan = self.plan_runner.latest().map(|index| self.plan_totals(&PlanView::of(&index)));
+        view.plan = self.plan_runner.latest().map(|index| self.plan_totals(&index));
         let status = self.status().await?;
         let lacks_outcomes = status.attention.damaged > 0
             || status.feed.is_some_and(|feed| feed.failed.is_some() || feed.missed + feed.unsigned > 0);
@@ -137,7 +141,9 @@ impl Console {
         Ok(())
     }
 
-    fn plan_totals(&self, plan: &PlanView) -> TargetPlanView {
+    fn plan_totals(&self, index: &PlanIndex) -> TargetPlanView {
+        let (plan, head) = (PlanView::of(index), &index.head);
+        let excess = find_excess(head, &index.notes, head.totals.proposed, self.terms.system(), &self.parts.caps);
         let marks = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
         TargetPlanView {
             id: plan.id,
@@ -145,6 +151,7 @@ impl Console {
             actions: plan.total.items.saturating_sub(marks),
             bytes: self.terms.has_sizes().then_some(plan.total.bytes),
             complete: plan.complete && plan.unknown == 0,
+            exceeds_limit: excess.is_some(),
             approved_by: self.last_approval.approver_of(plan.id),
         }
     }

@@ -7,7 +7,7 @@ use trimtab_runtime::values::show_bytes;
 
 /// Shown once for a plan with a JetStream purge.
 pub const REMOTE_COPIES: &str = "This plan purges streams. Mirrors and sources in other accounts, in other \
-    JetStream domains or on leaf nodes\ncannot be seen and were not checked. \
+    JetStream domains or on leaf nodes cannot be seen and were not checked. \
     `trimtab protect STREAM --by NAME` keeps such a stream.";
 
 /// Whether [`REMOTE_COPIES`] applies to an action.

@@ -1,7 +1,9 @@
 //! Checks a plan against the safety limits.
 
 use trimtab_events::{Plan, PlanNotes, Proposed, ScanRef, ScanReport};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_state::caps::Caps;
+use trimtab_state::internal::describe_excess;
 use trimtab_state::internal::scans::{Resources, check_volume};
 use trimtab_state::scans::check_ledger_ids;
 
@@ -18,6 +20,43 @@ pub fn exceeded_limit(
     scan: ScanRef,
     caps: &Caps,
 ) -> Option<String> {
+    let (report, resources) = as_scan(plan, notes, proposed, scan);
+    check_ledger_ids(&plan.problems).or_else(|| check_volume(&report, resources, caps))
+}
+
+/// Why a plan does not run as it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Excess {
+    /// It exceeds these limits, and needs an approval.
+    Limit(String),
+    /// Its input cannot be trusted, so no approval applies.
+    Stop(String),
+}
+
+impl std::fmt::Display for Excess {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Excess::Limit(why) => write!(f, "The plan exceeds a safety limit: {why}."),
+            Excess::Stop(why) => write!(f, "The plan cannot be applied: {why}."),
+        }
+    }
+}
+
+/// [`exceeded_limit`] for a reviewer, in the terms of `system`.
+pub fn find_excess(
+    plan: &Plan,
+    notes: &PlanNotes,
+    proposed: Proposed,
+    system: &Profile,
+    caps: &Caps,
+) -> Option<Excess> {
+    let (report, resources) = as_scan(plan, notes, proposed, ScanRef { id: uuid::Uuid::nil(), fence: 0 });
+    let report = ScanReport { target: system.name.to_owned(), ..report };
+    let stop = check_ledger_ids(&plan.problems).map(Excess::Stop);
+    stop.or_else(|| describe_excess(&report, resources, caps).map(Excess::Limit))
+}
+
+fn as_scan(plan: &Plan, notes: &PlanNotes, proposed: Proposed, scan: ScanRef) -> (ScanReport, Resources) {
     let totals = &plan.totals;
     let report = ScanReport {
         topics: totals.topics,
@@ -39,6 +78,5 @@ pub fn exceeded_limit(
         shares.affected.subscribers = shares.affected.subscribers.min(proposed.acts);
         shares
     });
-    let resources = Resources { total: notes.user_resources.unwrap_or(resources), by_kind };
-    check_ledger_ids(&plan.problems).or_else(|| check_volume(&report, resources, caps))
+    (report, Resources { total: notes.user_resources.unwrap_or(resources), by_kind })
 }

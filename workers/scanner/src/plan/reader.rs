@@ -1,16 +1,79 @@
 //! Reads a plan file. Every field outside `annotations` may restrict the actions, so an unknown one is refused.
 
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use trimtab_events::internal::FromJson;
 use trimtab_events::internal::input::{Cause, Input, InputError};
 use trimtab_events::{PLAN_FORMAT, PlanDocument, PlanItem};
 
-/// Reads a plan from a file or a pipe.
+use super::digest::{Digesting, PlanDigest};
+use super::packed::PackedItems;
+
+/// Reads a plan with all its items into memory.
 pub fn read_plan(file: &Path) -> Result<PlanDocument, ReadError> {
-    parse(&Input::Plan.read_text(file)?).map_err(|e| ReadError::Content(file.to_owned(), e))
+    let file = PlanFile::read(file)?;
+    let mut document = file.head()?;
+    document.plan.items = file.items().collect::<Result<_, _>>()?;
+    Ok(document)
+}
+
+/// The JSON of a plan file, whose items are decoded one at a time.
+pub struct PlanFile {
+    /// The file or pipe that was read.
+    pub path: PathBuf,
+    /// The digest of its content.
+    pub digest: PlanDigest,
+    parts: Parts,
+}
+
+impl PlanFile {
+    /// Reads a file or a pipe to its end.
+    pub fn read(path: &Path) -> Result<PlanFile, ReadError> {
+        let split = |content: &mut dyn Read| {
+            let mut content = Digesting::new(content);
+            match serde_json::from_reader(BufReader::new(&mut content)) {
+                Err(e) if e.is_io() => Err(io::Error::from(e)),
+                parts => Ok(parts.map(|parts| PlanFile { path: path.to_owned(), digest: content.finish(), parts })),
+            }
+        };
+        Input::Plan.stream(path, split)?.map_err(|e| ReadError::Content(path.to_owned(), e.into()))
+    }
+
+    /// The JSON object without its items.
+    pub fn header(&self) -> String {
+        format!("{{{}}}", self.parts.header.join(","))
+    }
+
+    /// The plan without its items.
+    pub fn head(&self) -> Result<PlanDocument, ReadError> {
+        let format = self.parts.format.as_ref().ok_or_else(|| self.error(PlanError::NoFormat))?;
+        if split_version(format).0 != split_version(PLAN_FORMAT).0 {
+            return Err(self.error(PlanError::OtherFormat(format.clone())));
+        }
+        PlanDocument::from_json(&self.header()).map_err(|e| self.invalid(None, e))
+    }
+
+    /// The items in the order of the file.
+    pub fn items(&self) -> impl Iterator<Item = Result<PlanItem, ReadError>> {
+        let numbered = (1..).zip(self.parts.items.iter());
+        numbered.map(|(number, json)| PlanItem::from_json(&json).map_err(|e| self.invalid(Some(number), e)))
+    }
+
+    fn invalid(&self, item: Option<usize>, source: serde_json::Error) -> ReadError {
+        self.error(match &self.parts.format {
+            Some(format) if split_version(format).1 > split_version(PLAN_FORMAT).1 => {
+                PlanError::Newer(format.clone(), InvalidPart { item, source })
+            }
+            _ => PlanError::Invalid(InvalidPart { item, source }),
+        })
+    }
+
+    fn error(&self, error: PlanError) -> ReadError {
+        ReadError::Content(self.path.clone(), error)
+    }
 }
 
 /// A plan file cannot be used.
@@ -64,44 +127,26 @@ impl std::fmt::Display for InvalidPart {
     }
 }
 
-fn parse(text: &str) -> Result<PlanDocument, PlanError> {
-    let Parts { format, header, items } = serde_json::from_str(text)?;
-    let format = format.ok_or(PlanError::NoFormat)?;
-    let ((major, minor), (own_major, own_minor)) = (split_version(&format), split_version(PLAN_FORMAT));
-    if major != own_major {
-        return Err(PlanError::OtherFormat(format));
-    }
-    let invalid = |item, source| match minor > own_minor {
-        true => PlanError::Newer(format.clone(), InvalidPart { item, source }),
-        false => PlanError::Invalid(InvalidPart { item, source }),
-    };
-    let mut document = PlanDocument::from_json(&format!("{{{}}}", header.join(","))).map_err(|e| invalid(None, e))?;
-    for (number, item) in (1..).zip(items) {
-        document.plan.items.push(PlanItem::from_json(item.get()).map_err(|e| invalid(Some(number), e))?);
-    }
-    Ok(document)
-}
-
 fn split_version(version: &str) -> (&str, Option<u64>) {
     version.split_once('.').map_or((version, None), |(major, minor)| (major, minor.parse().ok()))
 }
 
 /// The undecoded parts of a plan. Decoding it whole would buffer every item, because [`PlanDocument`] is flattened.
 #[derive(Default)]
-struct Parts<'a> {
+struct Parts {
     format: Option<String>,
     /// Each field as `"name":value`, with `items` empty. Repeated fields stay, so that they are refused.
     header: Vec<String>,
-    items: Vec<&'a RawValue>,
+    items: PackedItems,
 }
 
-impl<'a> Deserialize<'a> for Parts<'a> {
+impl<'a> Deserialize<'a> for Parts {
     fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Parts::default())
     }
 }
 
-impl<'a> Visitor<'a> for Parts<'a> {
+impl<'a> Visitor<'a> for Parts {
     type Value = Self;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -110,17 +155,38 @@ impl<'a> Visitor<'a> for Parts<'a> {
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut fields: A) -> Result<Self, A::Error> {
         while let Some(name) = fields.next_key::<String>()? {
-            let value = if name == "items" {
+            let value: Box<str> = if name == "items" {
                 self.items = fields.next_value()?;
-                "[]"
+                "[]".into()
             } else {
-                fields.next_value::<&RawValue>()?.get()
+                fields.next_value::<Box<RawValue>>()?.into()
             };
             if name == "format_version" {
                 let not_text = |_| A::Error::custom("format_version must be a string");
-                self.format = Some(serde_json::from_str(value).map_err(not_text)?);
+                self.format = Some(serde_json::from_str(&value).map_err(not_text)?);
             }
             self.header.push(format!("{}:{value}", serde_json::Value::String(name)));
+        }
+        Ok(self)
+    }
+}
+
+impl<'a> Deserialize<'a> for PackedItems {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(PackedItems::default())
+    }
+}
+
+impl<'a> Visitor<'a> for PackedItems {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list of items")
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while let Some(item) = items.next_element::<Box<RawValue>>()? {
+            self.push(item.get());
         }
         Ok(self)
     }
@@ -136,6 +202,22 @@ mod tests {
     use super::*;
 
     const RELEASED: &str = include_str!("../../../../schemas/examples/0.1.0/plan.json");
+
+    fn parse(content: &(impl AsRef<[u8]> + ?Sized)) -> Result<PlanDocument, PlanError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, content).unwrap();
+        read_plan(file.path()).map_err(|error| match error {
+            ReadError::Content(_, error) => error,
+            other => panic!("{other}"),
+        })
+    }
+
+    #[test]
+    fn utf16_with_windows_line_ends_gives_the_same_plan() {
+        let text = format!("\u{feff}{}", RELEASED.replace('\n', "\r\n"));
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(parse(&utf16).unwrap(), parse(RELEASED).unwrap());
+    }
 
     fn plan_of_format(format: &str) -> Value {
         let mut plan: Value = serde_json::from_str(RELEASED).unwrap();

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use trimtab_events::{PlanDocument, PlanItem, Reason, STORAGE, StorageTotals};
+use trimtab_events::{Decision, PlanDocument, PlanItem, Reason, STORAGE, StorageTotals};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_scanner::internal::caveats::{
     REMOTE_COPIES, describe_side_effects, describe_unmeasured, purges_stream, unmeasured_ledgers,
 };
-use trimtab_scanner::internal::read_plan;
+use trimtab_scanner::internal::{Digesting, PlanDigest, read_plan};
 
 use super::{Client, Error, Result, Scope};
 
@@ -59,15 +59,12 @@ impl Plan {
     /// # Errors
     /// If the file cannot be read, is damaged, or has a restriction that this release does not know.
     pub fn load(file: impl AsRef<Path>) -> Result<Plan> {
-        Plan::read(file.as_ref()).map_err(Error)
+        let document = read_plan(file.as_ref()).map_err(|e| Error(e.into()))?;
+        Ok(Plan { document: Arc::new(document), name: file.as_ref().display().to_string() })
     }
 
     pub(crate) fn of(document: PlanDocument) -> Plan {
         Plan { document: Arc::new(document), name: "the plan".to_owned() }
-    }
-
-    pub(crate) fn read(file: &Path) -> anyhow::Result<Plan> {
-        Ok(Plan { document: Arc::new(read_plan(file)?), name: file.display().to_string() })
     }
 
     /// Writes a file for [`Plan::load`] or `trimtab apply`.
@@ -75,7 +72,7 @@ impl Plan {
     /// # Errors
     /// If the file cannot be written.
     pub fn save(&self, file: impl AsRef<Path>) -> Result<()> {
-        write_file(file.as_ref(), &mut |out| Ok(serde_json::to_writer(out, &*self.document)?)).map_err(Error)
+        write_file(file.as_ref(), &mut |out| Ok(serde_json::to_writer(out, &*self.document)?)).map(drop).map_err(Error)
     }
 
     /// The name of the target.
@@ -104,12 +101,16 @@ impl Plan {
     /// that could not be read, and the rules, protections and scopes that matched nothing.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let PlanDocument { plan, notes } = &*self.document;
-        let remote_copies = self.purges_stream().then(|| REMOTE_COPIES.replace('\n', " "));
+        let remote_copies = self.purges_stream().then(|| REMOTE_COPIES.to_owned());
         let losses = [describe_unmeasured(notes), describe_side_effects(notes), remote_copies];
         losses.into_iter().flatten().chain(plan.problems.iter().chain(&notes.warnings).cloned())
     }
 
-    pub(crate) fn purges_stream(&self) -> bool {
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = &Decision> {
+        self.document.plan.items.iter().filter_map(|item| item.decision.as_ref())
+    }
+
+    fn purges_stream(&self) -> bool {
         self.decisions().any(|decision| purges_stream(decision.verdict, &decision.subject))
     }
 }
@@ -117,10 +118,12 @@ impl Plan {
 pub(crate) fn write_file(
     file: &Path,
     write: &mut dyn FnMut(&mut dyn Write) -> std::io::Result<()>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<PlanDigest> {
     let written = std::fs::File::create(file).map(BufWriter::new).and_then(|mut out| {
-        write(&mut out)?;
-        out.into_inner()?.sync_all()
+        let mut content = Digesting::new(&mut out);
+        write(&mut content)?;
+        let digest = content.finish();
+        out.into_inner()?.sync_all().map(|()| digest)
     });
     written.with_context(|| format!("cannot write the plan {}", file.display()))
 }

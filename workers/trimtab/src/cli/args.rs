@@ -9,6 +9,7 @@ mod scope;
 mod source;
 
 // The arguments of the commands.
+mod approve;
 mod audit;
 mod bookie_http;
 mod config;
@@ -24,6 +25,7 @@ mod protect_store;
 mod recover;
 mod recover_start;
 mod run;
+mod show;
 mod status;
 mod tools;
 
@@ -63,6 +65,7 @@ pub(crate) use recover::{RecoverArgs, RecoveryArgs, SharedArgs};
 use recover_start::RecoverStartArgs;
 pub(crate) use run::{ConsoleArgs, ConsoleCommand, RoleArgs, RunArgs};
 pub(crate) use scope::ScopeArgs;
+pub(crate) use show::{RESOURCE_KINDS, ShowArgs};
 pub(crate) use source::SourceArgs;
 pub(crate) use status::StatusArgs;
 pub(crate) use tools::{CompletionsArgs, DoctorArgs, HealthArgs, KeysArgs, KeysCommand, ManArgs, SchemasArgs};
@@ -87,23 +90,26 @@ pub(crate) struct FullArgs {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: FullCommand,
+    /// The digest of `apply --approve`.
+    #[arg(skip)]
+    pub(crate) approved: Option<String>,
 }
 
 impl FullArgs {
     /// Reads what [`command`] has matched.
     pub(crate) fn read(matches: &ArgMatches) -> Result<FullArgs, clap::Error> {
-        if let Some((args, flags)) = ProtectStoreArgs::read(matches)? {
-            let command = FullCommand::ProtectStore(Box::new(args), flags);
-            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
-        }
-        if let Some(command) = ConfirmListArgs::read(matches)?.map(Box::new).map(FullCommand::ConfirmList) {
-            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
-        }
-        if let Some(command) = RecoverStartArgs::read_copy_destination(matches)?.map(FullCommand::CopyBinary) {
-            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
-        }
-        let Some(command) = ArchiveCommand::read(matches)? else { return FullArgs::from_arg_matches(matches) };
-        Ok(FullArgs { global: Global::from_arg_matches(matches)?, command: FullCommand::AuditArchive(command) })
+        let command = if let Some((args, flags)) = ProtectStoreArgs::read(matches)? {
+            FullCommand::ProtectStore(Box::new(args), flags)
+        } else if let Some(args) = ConfirmListArgs::read(matches)? {
+            FullCommand::ConfirmList(Box::new(args))
+        } else if let Some(destination) = RecoverStartArgs::read_copy_destination(matches)? {
+            FullCommand::CopyBinary(destination)
+        } else if let Some(command) = ArchiveCommand::read(matches)? {
+            FullCommand::AuditArchive(command)
+        } else {
+            FullCommand::from_arg_matches(matches)?
+        };
+        Ok(FullArgs { global: Global::from_arg_matches(matches)?, command, approved: approve::read(matches) })
     }
 }
 
@@ -124,6 +130,8 @@ pub(crate) enum FullCommand {
     Disk(Box<DiskArgs>),
     /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
     Status(StatusArgs),
+    /// Show a saved plan with all its actions
+    Show(ShowArgs),
 }
 
 impl FullCommand {
@@ -147,6 +155,7 @@ impl FullCommand {
             FullCommand::AuditArchive(_) => "audit",
             FullCommand::Disk(_)
             | FullCommand::Status(_)
+            | FullCommand::Show(_)
             | FullCommand::ProtectStore(..)
             | FullCommand::CopyBinary(_)
             | FullCommand::ConfirmList(_) => "cli",
@@ -159,7 +168,7 @@ pub fn command() -> clap::Command {
     let root = FullArgs::command().mut_subcommand("audit", ArchiveCommand::extend);
     let root =
         root.mut_subcommand("protect", ProtectStoreArgs::extend).mut_subcommand("confirm", ConfirmListArgs::extend);
-    let root = root.mut_subcommand("recover", RecoverStartArgs::extend);
+    let root = root.mut_subcommand("recover", RecoverStartArgs::extend).mut_subcommand("apply", approve::extend);
     // The help lists `disk` and `status` among related commands, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));

@@ -26,8 +26,10 @@ mod recover;
 mod recovery;
 mod roles;
 mod run;
+mod saved_plan;
 mod scan;
 mod selection;
+mod show;
 mod signals;
 mod snapshot;
 mod status;
@@ -171,7 +173,7 @@ pub fn main() -> ExitCode {
     drop(watchdog);
     let context = Context { global: args.global, registry: telemetry.registry(), stop };
     let span = command_span(&args.command);
-    let result = runtime.block_on(Box::pin(dispatch(&context, args.command)).instrument(span));
+    let result = runtime.block_on(Box::pin(dispatch(&context, args.command, args.approved)).instrument(span));
     // Blocking tasks (a slow disk, a DNS lookup) must not keep the process from exiting.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match result {
@@ -203,19 +205,22 @@ impl Context {
     }
 }
 
-async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exit> {
+async fn dispatch(context: &Context, command: FullCommand, approved: Option<String>) -> anyhow::Result<Exit> {
     let command = match command {
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
         FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
         FullCommand::ProtectStore(args, flags) => return protect::protect_store(context, *args, flags).await,
         FullCommand::ConfirmList(args) => return confirm::list_actions(context, *args).await,
         FullCommand::CopyBinary(destination) => return recover::copy_binary(&destination),
+        FullCommand::Show(args) => return show::show(context, &args),
         FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };
     match command {
         Command::Plan(plan) => signals::partial_if_interrupted(plan::plan(context, plan).await),
-        Command::Apply(apply) => signals::partial_if_interrupted(apply::apply(context, apply).await),
+        Command::Apply(apply) => {
+            signals::partial_if_interrupted(apply::apply(context, apply, approved.as_deref()).await)
+        }
         Command::Recover(recover) => recover::run(context, recover).await,
         Command::Recovery(recovery) => recovery::run(context, recovery).await,
         Command::Snapshot(snapshot) => snapshot::snapshot(context, snapshot).await,
@@ -248,6 +253,6 @@ pub(crate) fn run_for_test(words: &[&str]) -> anyhow::Result<Exit> {
     let args = FullArgs::read(&command().no_binary_name(true).try_get_matches_from(words)?)?;
     let context =
         Context { global: args.global, registry: prometheus::Registry::new(), stop: CancellationToken::new() };
-    let run = move || tokio::runtime::Runtime::new()?.block_on(dispatch(&context, args.command));
+    let run = move || tokio::runtime::Runtime::new()?.block_on(dispatch(&context, args.command, args.approved));
     std::thread::Builder::new().stack_size(8 << 20).spawn(run)?.join().unwrap()
 }

@@ -11,15 +11,14 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_events::Scope;
 
-pub(super) use self::command::ApplyCommand;
+pub(super) use self::command::NextCommand;
 use self::files::{file_of, retire};
-pub(super) use self::origin::ConsoleOrigin;
+pub(super) use self::origin::{ApplyHint, ConsoleOrigin};
 use self::target_plan::TargetPlan;
 use super::args::PlanArgs;
 use super::planning::TargetRow;
 use super::selection::{Purpose, select_scope, snapshot_target};
 use super::{Context, Exit};
-use crate::api::plan::write_file;
 use crate::api::planning::{History, PlanInput, PlanSession, open_evidence_log};
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;
@@ -75,7 +74,7 @@ async fn plan_targets(
         }?;
         input.now_ms = now_ms.or(input.now_ms);
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
-        file.iter().try_for_each(|file| write_file(file, &mut |out| plan.write(out)))?;
+        file.iter().try_for_each(|file| plan.save(file, config))?;
         if several { output::print_section(context, args, config, plan) } else { Ok(plan) }
     };
     let plans = configs.iter().zip(&files).map(async |(config, file)| match create(config, file).await {
@@ -89,5 +88,5 @@ async fn plan_targets(
     });
     let ended = futures::future::try_join_all(plans).await;
     session.close().await;
-    output::print_result(context, args, configs, &files, ended?)
+    output::print_result(context, args, configs, ended?)
 }

@@ -1,5 +1,6 @@
 //! Shows the progress of a long scan and of its actions on standard error, if that is a terminal.
 
+mod apply;
 mod inventory;
 
 use std::convert::Infallible;
@@ -16,6 +17,7 @@ use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
 use uuid::Uuid;
 
+pub(super) use self::apply::ApplyProgress;
 use self::inventory::TrackedInventory;
 use crate::config::ProcessConfig;
 

@@ -1,28 +1,26 @@
 //! Formats the text output of plans and scans.
 
-mod accounting;
-mod backlogs;
 mod explain;
 mod groups;
 mod holds;
-mod result;
-mod rules;
 mod storage;
 mod summary;
 mod terms;
+mod view;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-pub(crate) use accounting::print_accounting;
-pub(crate) use backlogs::print_backlogs;
-pub(crate) use explain::print_explanations;
-pub(crate) use groups::Groups;
+pub(crate) use explain::{print_explanation, print_explanations};
+use groups::Groups;
 pub(crate) use holds::print_unsecured;
-pub(crate) use result::{headline, proposed};
-pub(crate) use storage::{print_freed_storage, print_planned_storage};
+pub(crate) use storage::print_freed_storage;
 pub(crate) use summary::{survey, tally, totals};
 pub(crate) use terms::{describe_freed, ledger_size};
 pub(crate) use trimtab_runtime::internal::printable;
+pub(crate) use trimtab_scanner::internal::view::describe_proposed as proposed;
+pub(crate) use view::{
+    print_accounting, print_actions, print_rest, print_result_and_losses, print_section, print_text, print_view,
+};
 
 use crate::config::show_bytes;
 

@@ -93,7 +93,7 @@ fn named_command_executes_only_the_selection() {
     for (server, base, args, excluded, purged) in cases {
         let pages = Pages::start(&setup, base, args);
         let (list, whole) = (pages.get("/plan"), pages.get("/plan/approve"));
-        assert!(file_of(&whole).exists() && whole.contains("A safety limit would stop"), "{whole}");
+        assert!(file_of(&whole).exists() && whole.contains("asks for an approval"), "{whole}");
         // The plan is replaced while the list is open. A second tab then saves the list unchanged.
         pages.refresh();
         pages.save(&list, &[excluded]);
@@ -108,7 +108,7 @@ fn named_command_executes_only_the_selection() {
         let review = pages.get("/plan/approve");
         let text = std::fs::read_to_string(file_of(&review)).unwrap();
         assert_eq!(pages.served.get(&download(&review)).1, text);
-        assert!(!review.contains("A safety limit would stop"), "{review}");
+        assert!(!review.contains("asks for an approval"), "{review}");
         let plan: Value = serde_json::from_str(&text).unwrap();
         let bytes = 2 * plan["items"][0]["bytes"].as_u64().unwrap();
         assert_eq!(plan["totals"]["proposed"], json!({ "acts": 2, "ledgers": 0, "bytes": bytes }));

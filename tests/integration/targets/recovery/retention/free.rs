@@ -161,7 +161,7 @@ fn plan_is_applied_exactly_and_within_the_safety_limits() {
     set_offset(&broker.dir, "replication-offset-checkpoint", PLAIN, Some(plain[2] + 1));
     let planned = broker.plan("").exits(0);
     assert!(
-        planned.out.contains("trimtab apply plan.json --max-share 1")
+        planned.out.contains("trimtab apply plan.json --approve ")
             && planned.out.contains("metadata ends at 2026-11-29")
     );
     assert!(
@@ -238,4 +238,24 @@ fn properties_must_be_this_brokers() {
         fs::write(broker.other.path().join("server.properties"), text).unwrap();
         assert!(broker.plan(&dir).exits(2).err.contains("server.properties"), "{text}");
     }
+}
+
+#[test]
+fn shown_plan_is_approved_by_its_printed_command() {
+    let broker = StoppedBroker::new(&[PLAIN, TXN], ALL_EXPIRED);
+    let _ = broker.plan("").exits(0);
+    let mut show = broker.command("show plan.json");
+    show.env("COLUMNS", "80");
+    let shown = trimtab_tests::trimtab::spawn_command(show).wait().exits(0).out;
+    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+    let (view, next) = shown.split_once("\nThe plan has the digest").unwrap();
+    let age = view.find("  - The topic settings").unwrap()..view.find("  - These deletions").unwrap();
+    insta::assert_snapshot!("kafka", view.replace(&view[age], "  - (the age of the settings)\n"));
+    for name in [TXN, "lab-txn-6", "kafka://lab-txn-6/0"] {
+        let listed = broker.run(&format!("show plan.json {name} --output json")).exits(0).json();
+        assert!(listed["items"][0]["directory"] == TXN && listed["items"][1].is_null(), "{name}: {listed}");
+    }
+    let _ = broker.run("apply plan.json --approve 0000000000000000").exits(3);
+    let _ = broker.run(next.split_once("  trimtab ").unwrap().1).exits(0);
+    assert_eq!(broker.bases(PLAIN), [324]);
 }

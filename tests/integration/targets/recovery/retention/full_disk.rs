@@ -6,7 +6,7 @@ use std::path::Path;
 use trimtab_tests::doc_commands::{Scenario, commands_for};
 use trimtab_tests::kafka::copy;
 use trimtab_tests::small_disk::{free_kib, leave_kib};
-use trimtab_tests::trimtab::{CommandOutput, spawn_command};
+use trimtab_tests::trimtab::{CommandOutput, in_terminal, spawn_command};
 
 use super::fixture::{ALL_EXPIRED, APPLY, PLAIN, StoppedBroker, TXN};
 use crate::recovery::support::{MARKER, fixture, recover_dirs};
@@ -28,7 +28,8 @@ pub(super) fn run_documented(
         let line = line.replace("/etc/kafka/", "").replace("/var/lib/kafka/data", broker.dir.to_str().unwrap());
         let line = line.replace("/mnt/spare/", "").replace("orders", topic);
         let line = if line.contains("PLAN-ID") { line.replace("moved/PLAN-ID", &broker.archive()) } else { line };
-        broker.run(&line).exits(0)
+        let command = broker.command(&line);
+        spawn_command(if line.starts_with("apply") { in_terminal(&command, "yes\n") } else { command }).wait().exits(0)
     };
     lines.map(run).collect()
 }

@@ -60,7 +60,7 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
         trimtab.run(&[&["plan", "--remember"][..], &source].concat())?;
         tokio::time::sleep(SCAN_INTERVAL).await;
     }
-    trimtab.run(&[&["plan", "--remember", "--explain", "-o", "plan.json"][..], &source].concat())?;
+    trimtab.run(&[&["plan", "--remember", "-o", "plan.json"][..], &source].concat())?;
 
     print_step(
         "`apply` revalidates the plan, pauses the consumer, checks that it stays idle, moves it and resumes it.",

@@ -1,24 +1,27 @@
 //! Part 1 of the demo: the scanner, decider, executor and audit worker run in dry-run mode on a bundled snapshot.
 
-use std::cmp::Reverse;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use futures::future::{self, BoxFuture, FutureExt};
+use tokio_util::sync::CancellationToken;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, Outcome, Scope};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, RecordKind};
 use trimtab_runtime::values::show_bytes;
+use trimtab_scanner::internal::view::Detail;
 use trimtab_scanner::once::RunResult;
+use trimtab_state::caps::Caps;
 use trimtab_target_api::{Act, Class, Effect, Permit, RateLimiter, Record, TargetError};
 use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::print_step;
+use crate::api::planning::{History, PlanInput, PlanSession, ScanRequest};
 use crate::cli::deployment::{Deployment, LocalWorkers};
-use crate::cli::table;
+use crate::cli::planning::Findings;
 use crate::config::{ProcessConfig, RunMode};
 use crate::process::Process;
 use crate::wiring::{self, ConnectedTarget};
@@ -29,7 +32,7 @@ const METADATA: &[u8] = include_bytes!("pulsar-metadata.jsonl.gz");
 const TOPIC_POLICIES: &[u8] = include_bytes!("pulsar-topic-policies.json");
 /// When the snapshot was taken. The workers' clock starts here, so the result does not depend on today's date.
 const TAKEN_MS: i64 = 1_795_986_124_974;
-const LISTED_TOPICS: usize = 5;
+const METADATA_FILE: &str = "metadata.jsonl.gz";
 
 /// A snapshot has no brokers. A dry-run executor never gets the permit that a call requires.
 struct NoBrokers;
@@ -47,13 +50,13 @@ impl Act for NoBrokers {
 }
 
 pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
-    print_step("Part 1: a dry run on a bundled snapshot of a Pulsar cluster. No server is contacted.");
-    println!("  The real scanner, decider, executor and audit worker exchange events on the embedded bus.\n");
-    let (config, live) = unpack(directory)?;
+    print_step("Part 1: a dry run on a bundled Pulsar snapshot. No server is contacted.");
+    println!("  The real workers exchange events on the embedded bus.\n");
+    let (mut config, live) = unpack(directory)?;
     let mut process = Process::open(config.clone(), "demo".to_owned()).await?;
     let started = Instant::now();
     process.clock = Clock::from_fn(move || TAKEN_MS + i64::try_from(started.elapsed().as_millis()).unwrap_or(0));
-    let deployment = Deployment::new(process, vec![config]);
+    let deployment = Deployment::new(process, vec![config.clone()]);
     let result = run_pipeline(&deployment, live).await;
     deployment.shut_down().await?;
     let (result, journal) = result?;
@@ -63,28 +66,30 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
         RunResult::Interrupted => bail!("the demo scan was interrupted"),
     };
 
-    let mut outcomes = read_outcomes(&journal)?;
+    let outcomes = read_outcomes(&journal)?;
     let proposed = gate.proposed;
     let bytes = show_bytes(i64::try_from(proposed.bytes).unwrap_or(i64::MAX));
     println!("  scanner   found {} topics with {} expired ledgers ({bytes})", proposed.acts, proposed.ledgers);
     println!("  decider   applied the retention and TTL rules and signed {} decisions", outcomes.len());
-    println!("  executor  verified the signatures and skipped every action, because this is a dry run");
+    println!("  executor  verified the signatures and skipped every action (dry run)");
     println!("  audit     recorded {} outcomes in a hash-chained audit log", outcomes.len());
 
-    print_step("The largest actions that --apply would execute:\n");
-    outcomes.sort_by_key(|outcome| (Reverse(outcome.predicted_bytes), outcome.subject.clone()));
-    let mut rows = table::table(&["TOPIC", "ACTION", "LEDGERS", "SIZE"], &[2, 3]);
-    for outcome in outcomes.iter().take(LISTED_TOPICS) {
-        let (ledgers, size) = (outcome.predicted.len().to_string(), show_bytes(outcome.predicted_bytes));
-        rows.add_row([outcome.subject.clone(), outcome.verdict.to_string(), ledgers, size]);
-    }
-    table::print(&rows);
-    Ok(())
+    print_step("What `trimtab plan` shows for this cluster:\n");
+    config.caps = Caps::default();
+    print_plan(&config, &directory.join(METADATA_FILE)).await
+}
+
+async fn print_plan(config: &ProcessConfig, snapshot: &Path) -> anyhow::Result<()> {
+    let input = PlanInput::snapshot(config, snapshot, Some(TAKEN_MS)).await?;
+    let session = PlanSession::open(std::slice::from_ref(config), History::Read, &CancellationToken::new()).await?;
+    let findings = Findings::scan(&session, ScanRequest::new(config, &input, &Scope::default()), None, false).await;
+    session.close().await;
+    findings.map(|findings| findings.print_view(config, Detail::Brief))
 }
 
 /// Writes the bundled files into `directory` and opens them as a target.
 fn unpack(directory: &Path) -> anyhow::Result<(ProcessConfig, ConnectedTarget)> {
-    let (metadata, policies) = (directory.join("metadata.jsonl.gz"), directory.join("topic-policies.json"));
+    let (metadata, policies) = (directory.join(METADATA_FILE), directory.join("topic-policies.json"));
     for (file, bytes) in [(&metadata, METADATA), (&policies, TOPIC_POLICIES)] {
         std::fs::write(file, bytes).with_context(|| format!("cannot write {}", file.display()))?;
     }

@@ -76,7 +76,7 @@ impl Started {
         group: Option<&ConsoleGroup>,
     ) -> anyhow::Result<Arc<Console>> {
         let (config, parts) = (&self.process.config, self.console_parts(options, access)?);
-        let origin = Arc::new(ConsoleOrigin::new(config, self.executor.is_some())?);
+        let origin = Arc::new(ConsoleOrigin::new(config, self.executor.is_some()));
         let console = match group {
             Some(group) => internal::join(group, parts, origin),
             None => internal::start(config.system, config.has_other_targets().then(|| config.cluster()), parts, origin),

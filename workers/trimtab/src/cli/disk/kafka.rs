@@ -9,6 +9,7 @@ mod report;
 mod restore;
 mod summary;
 mod text;
+mod view;
 
 use std::path::{Path, PathBuf};
 
@@ -20,6 +21,7 @@ pub(super) use self::free::free;
 pub(crate) use self::plan_file::FreePlan;
 pub(super) use self::report::report;
 pub(super) use self::restore::restore;
+pub(crate) use self::view::show;
 use crate::config::ProcessConfig;
 use crate::error::Usage;
 

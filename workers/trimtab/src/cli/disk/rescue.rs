@@ -17,7 +17,7 @@ use self::output::Output;
 use super::local_files::LocalFiles;
 use super::passes::with_parts;
 use crate::cli::args::RescueArgs;
-use crate::cli::plan::ApplyCommand;
+use crate::cli::plan::NextCommand;
 use crate::cli::selection::{Purpose, select_scope};
 use crate::cli::signals::stop_on_signals;
 use crate::cli::{Context, Exit};
@@ -62,6 +62,6 @@ pub(super) async fn rescue(context: &Context, args: RescueArgs) -> anyhow::Resul
     };
     let summary = Box::pin(with_parts(&config, selection, options, work)).await;
     let needed = actions.finish().await;
-    let again = ApplyCommand::for_rescue(&config)?.with_caps(&config.caps, &needed);
+    let again = NextCommand::as_typed(&["disk", "rescue"]).with_caps(&config.caps, &needed);
     output.into_inner().finish(&summary?, again)
 }

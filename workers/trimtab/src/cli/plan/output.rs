@@ -1,15 +1,16 @@
 //! The output of `plan`: one plan, or a section for each target and their total.
 
 use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::command::ApplyCommand;
+use super::command::NextCommand;
 use super::target_plan::TargetPlan;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{TargetRow, Total, describe_changes, print_target_heading, print_totals};
+use crate::cli::selection::{Purpose, select_scope};
+use crate::cli::table::print_text;
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
 use crate::error::describe_error;
@@ -19,7 +20,6 @@ pub(super) fn print_result(
     context: &Context,
     args: &PlanArgs,
     configs: &[ProcessConfig],
-    files: &[Option<PathBuf>],
     ended: Vec<(TargetRow, Option<TargetPlan>)>,
 ) -> anyhow::Result<Exit> {
     let (rows, mut plans): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
@@ -28,7 +28,7 @@ pub(super) fn print_result(
         return print_only_plan(context, args, &configs[0], plan).map(|()| total.exit);
     }
     if context.json() {
-        write_json(&rows, &mut plans, files, &total).context("cannot write the plans")?;
+        write_json(&rows, &mut plans, &total).context("cannot write the plans")?;
         return Ok(total.exit);
     }
     print_totals(&rows, &total);
@@ -37,12 +37,10 @@ pub(super) fn print_result(
     }
     println!();
     if args.out.is_none() {
-        print_unsaved(plans.iter().flatten().any(|plan| plan.findings.groups.has_actions()), args, configs);
+        print_unsaved(plans.iter().flatten().any(|plan| plan.findings.has_actions()), args, configs)?;
     }
-    for ((config, plan), file) in configs.iter().zip(&plans).zip(files) {
-        if let (Some(plan), Some(file)) = (plan, file) {
-            println!("Saved the plan for {}. To execute it: {}", config.target(), apply_line(plan, config, file)?);
-        }
+    for (config, plan) in configs.iter().zip(&plans) {
+        plan.iter().try_for_each(|plan| print_saved(plan, config, &format!("the plan for {}", config.target())))?;
     }
     Ok(total.exit)
 }
@@ -58,38 +56,48 @@ fn print_only_plan(
         return plan.write(&mut BufWriter::new(std::io::stdout().lock())).context("cannot write the plan");
     }
     plan.print(args, config, "")?;
-    print_next_step(plan, args, config)
-}
-
-fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -> anyhow::Result<()> {
-    if args.out.is_some() && args.snapshot.is_none() && config.wakes_namespaces() {
-        println!("{}", describe_changes(std::slice::from_ref(config)));
+    let configs = std::slice::from_ref(config);
+    if args.out.is_none() {
+        return print_unsaved(plan.findings.has_actions(), args, configs);
     }
-    match (&args.out, &args.snapshot) {
-        (Some(file), _) => println!("Saved the plan. To execute it: {}", apply_line(plan, config, file)?),
-        (None, Some(_)) => {
-            let address = config.system.example_address;
-            print_unsaved(false, args, &[]);
-            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {address}");
-        }
-        (None, None) => print_unsaved(plan.findings.groups.has_actions(), args, std::slice::from_ref(config)),
+    if args.snapshot.is_none() && config.wakes_namespaces() {
+        print_text(describe_changes(configs));
     }
-    Ok(())
+    print_saved(plan, config, "the plan")
 }
 
-fn apply_line(plan: &TargetPlan, config: &ProcessConfig, file: &Path) -> anyhow::Result<String> {
-    let needed = plan.findings.sufficient_caps(&config.caps);
-    Ok(ApplyCommand::as_typed(config)?.with_caps(&config.caps, &needed).line(file)?)
+fn print_saved(plan: &TargetPlan, config: &ProcessConfig, name: &str) -> anyhow::Result<()> {
+    let Some((file, digest)) = &plan.saved else { return Ok(()) };
+    let (show, actions) = (NextCommand::new(&["show"]).with_file(file), &plan.findings.items.actions);
+    if actions.count() == 0 {
+        print_text(&format!("Saved {name}. It has no actions."));
+        return Ok(());
+    }
+    if config.address_of(config.system).is_none() {
+        return show.print(&format!("Saved {name}. To list every action:"));
+    }
+    let status = match actions.count() > actions.largest.len() as u64 {
+        true => format!("Saved {name}; `{}` lists every action.", show.line()?),
+        false => format!("Saved {name}."),
+    };
+    NextCommand::as_typed(&["apply"]).with_file(file).print_apply(
+        &status,
+        digest,
+        plan.findings.excess(config).as_ref(),
+    )
 }
 
-fn print_unsaved(has_actions: bool, args: &PlanArgs, live: &[ProcessConfig]) {
-    let changes = describe_changes(live);
-    if has_actions {
-        println!("{changes} Save the plan with -o FILE, which also prints the command that executes it.");
+fn print_unsaved(has_actions: bool, args: &PlanArgs, configs: &[ProcessConfig]) -> anyhow::Result<()> {
+    let changes = describe_changes(if args.snapshot.is_none() { configs } else { &[] });
+    // The name of a subscriber shows its whole topic, but cannot be the scope of a saved plan.
+    if has_actions && select_scope(configs.to_vec(), args.scope.scope(), args.explain.as_deref(), Purpose::Act).is_ok()
+    {
+        NextCommand::saving_plan().print(&format!("{changes} To save the plan for `show` and `apply`:"))
     } else if args.explain.is_none() {
-        println!("{changes} To see the reasons, add --explain.");
+        NextCommand::as_typed(&["plan"]).with("--explain", None).print(&format!("{changes} To see the reasons:"))
     } else {
-        println!("{changes}");
+        print_text(changes);
+        Ok(())
     }
 }
 
@@ -110,22 +118,17 @@ pub(super) fn print_section(
 }
 
 /// Writes one document. The items of each plan are streamed from its spool.
-fn write_json(
-    rows: &[TargetRow],
-    plans: &mut [Option<TargetPlan>],
-    files: &[Option<PathBuf>],
-    total: &Total,
-) -> std::io::Result<()> {
+fn write_json(rows: &[TargetRow], plans: &mut [Option<TargetPlan>], total: &Total) -> std::io::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     write!(out, r#"{{"total":{},"targets":["#, json!(total))?;
-    for (index, ((row, plan), file)) in rows.iter().zip(plans).zip(files).enumerate() {
+    for (index, (row, plan)) in rows.iter().zip(plans).enumerate() {
         let separator = if index == 0 { "" } else { "," };
         write!(out, "{separator}\n{{\"target\":{},\"system\":{}", json!(row.name), json!(row.system))?;
         if let Err(cause) = &row.result {
             write!(out, r#","error":{}"#, json!(describe_error(cause)))?;
         }
         if let Some(plan) = plan {
-            if let Some(file) = file {
+            if let Some((file, _)) = &plan.saved {
                 write!(out, r#","file":{}"#, json!(file.to_string_lossy()))?;
             }
             write!(out, r#","plan":"#)?;

@@ -1,12 +1,17 @@
 //! Creates, saves and prints the plan of one target.
 
 use std::io::Write;
+use std::path::{Path, PathBuf};
 
 use trimtab_events::Scope;
 use trimtab_events::internal::count;
 use trimtab_runtime::clock::timestamp;
+use trimtab_scanner::internal::PlanDigest;
+use trimtab_scanner::internal::view::Detail;
 use trimtab_scanner::plan::Spool;
 
+use super::ApplyHint;
+use crate::api::plan::write_file;
 use crate::api::planning::{PlanInput, PlanSession, ScanRequest};
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::Findings;
@@ -16,6 +21,7 @@ use crate::config::ProcessConfig;
 /// The plan of one target, with its items in a temporary file.
 pub(super) struct TargetPlan {
     pub(super) findings: Findings,
+    pub(super) saved: Option<(PathBuf, PlanDigest)>,
     spool: Spool,
 }
 
@@ -31,7 +37,14 @@ impl TargetPlan {
         let mut spool = Spool::new()?;
         let (explain, is_saved) = (args.explain.is_some(), args.out.is_some());
         let request = ScanRequest { explain, is_saved, ..ScanRequest::new(config, input, scope) };
-        Ok(TargetPlan { findings: Findings::scan(session, request, Some(&mut spool), shows_progress).await?, spool })
+        let findings = Findings::scan(session, request, Some(&mut spool), shows_progress).await?;
+        Ok(TargetPlan { findings, saved: None, spool })
+    }
+
+    pub(super) fn save(&mut self, file: &Path, config: &ProcessConfig) -> anyhow::Result<()> {
+        ApplyHint::new(config).record(&mut self.findings.scanned.head.notes);
+        self.saved = Some((file.to_owned(), write_file(file, &mut |out| self.write(out))?));
+        Ok(())
     }
 
     /// Writes the plan as JSON.
@@ -42,16 +55,17 @@ impl TargetPlan {
     /// Prints everything but the next step. `prefix` starts the lines on standard error.
     pub(super) fn print(&mut self, args: &PlanArgs, config: &ProcessConfig, prefix: &str) -> anyhow::Result<()> {
         let (findings, now_ms, system) = (&self.findings, self.findings.scanned.head.plan.now_ms, config.system);
-        findings.print_result(config);
-        match &args.explain {
-            Some(topic) => table::print_explanations(&mut self.spool, now_ms, topic.is_empty(), system)?,
-            None => findings.print_groups(system),
-        }
-        findings.print_totals(config);
         findings.print_problems(prefix);
-        let operations = count(findings.scanned.planned.report.operations, "metadata operation");
-        println!("Ages are relative to {}; the scan took {operations}.", timestamp(now_ms));
-        findings.print_limit_warning(config);
+        findings.print_view(config, if args.explain.is_some() { Detail::Full } else { Detail::Brief });
+        if let Some(name) = &args.explain {
+            table::print_explanations(&mut self.spool, now_ms, name.is_empty(), system)?;
+            let report = &findings.scanned.planned.report;
+            println!();
+            table::totals(report, system).lines().for_each(table::print_text);
+            let operations = count(report.operations, "metadata operation");
+            table::print_text(&format!("Ages are relative to {:.0}; the scan took {operations}.", timestamp(now_ms)));
+        }
+        println!();
         Ok(())
     }
 

@@ -1,10 +1,9 @@
 //! The result of planning one target, and the parts of it that `plan` and a dry run both print.
 
 use trimtab_events::internal::bookies::WaitingActions;
-use trimtab_events::internal::count;
-use trimtab_events::{PlanItem, ScanReport};
-use trimtab_runtime::internal::systems::Profile;
-use trimtab_scanner::internal::caveats::{describe_side_effects, describe_unmeasured};
+use trimtab_events::{PlanDocument, PlanItem, ScanReport};
+use trimtab_scanner::internal::view::{Detail, ItemSummary, PlanView, describe_backlogs};
+use trimtab_scanner::internal::{Excess, find_excess};
 use trimtab_scanner::plan::Spool;
 use trimtab_state::caps::Caps;
 use trimtab_state::internal::scans::{Resources, check_volume};
@@ -13,13 +12,13 @@ use trimtab_state::scans::check_ledger_ids;
 
 use crate::api::planning::{PlanSession, ScanRequest, Scanned};
 use crate::cli::progress::PlanProgress;
-use crate::cli::table::{self, Groups};
-use crate::config::{ProcessConfig, show_bytes};
+use crate::cli::table;
+use crate::config::ProcessConfig;
 
 /// The result of a scan, without its items.
 pub(crate) struct Findings {
     pub(crate) scanned: Scanned,
-    pub(crate) groups: Groups,
+    pub(crate) items: ItemSummary,
 }
 
 impl Findings {
@@ -31,13 +30,13 @@ impl Findings {
         shows_progress: bool,
     ) -> anyhow::Result<Findings> {
         let progress = PlanProgress::attach(&mut request.inventory, request.config.system, shows_progress);
-        let mut groups = Groups::default();
+        let mut items = ItemSummary::default();
         let mut each = |item: PlanItem| {
-            groups.add(&item);
+            items.add(&item);
             spool.iter_mut().for_each(|spool| spool.push(&item));
         };
         let scanned = progress.show_during(Box::pin(session.scan(request, &mut each))).await?;
-        Ok(Findings { scanned, groups })
+        Ok(Findings { scanned, items })
     }
 
     /// `prefix` names the target if the command has several.
@@ -49,53 +48,25 @@ impl Findings {
         self.scanned.planned.problems.iter().for_each(|problem| eprintln!("{prefix}incomplete: {problem}"));
     }
 
-    /// Prints the first paragraph of the output.
-    pub(crate) fn print_result(&self, config: &ProcessConfig) {
-        let notes = &self.scanned.head.notes;
-        let orphans = notes.accounting.as_ref().and_then(|all| all.orphans.as_deref());
-        let has_findings = !self.groups.is_empty()
-            || orphans.is_some_and(|sizes| !sizes.topics.is_empty())
-            || self.scanned.backlogs.subscribers.count + self.scanned.backlogs.streams.count > 0;
-        let over_limit = self.exceeded_limit(config).is_some();
-        println!("{}", table::headline(&self.scanned.planned.report, has_findings, over_limit, config.system));
-        orphans.iter().for_each(|sizes| println!("{}", sizes.describe(show_bytes)));
-        self.waiting_actions().iter().for_each(|waiting| println!("{waiting}"));
-        describe_unmeasured(notes).iter().for_each(|sentence| println!("{sentence}"));
-        table::print_planned_storage(notes.storage.as_ref());
-        describe_side_effects(notes).iter().for_each(|sentence| println!("{sentence}"));
+    pub(crate) fn print_view(&self, config: &ProcessConfig, detail: Detail) {
+        let (PlanDocument { plan, notes }, system) = (&self.scanned.head, config.system);
+        let backlogs = &describe_backlogs(&self.scanned.backlogs, system, config.section_name(), detail);
+        let view = PlanView { plan, notes, items: &self.items, backlogs, system, detail };
+        table::print_view(&view, self.excess(config).as_ref());
+    }
+
+    pub(crate) fn excess(&self, config: &ProcessConfig) -> Option<Excess> {
+        let PlanDocument { plan, notes } = &self.scanned.head;
+        find_excess(plan, notes, plan.totals.proposed, config.system, &config.caps)
+    }
+
+    /// Whether applying the plan would do anything, including marking a resource.
+    pub(crate) fn has_actions(&self) -> bool {
+        self.items.actions.count() > 0
     }
 
     pub(crate) fn waiting_actions(&self) -> Option<WaitingActions> {
         WaitingActions::of(&self.scanned.head.notes)
-    }
-
-    pub(crate) fn print_groups(&self, system: &Profile) {
-        self.groups.print(system);
-        self.groups.print_protected();
-    }
-
-    pub(crate) fn print_totals(&self, config: &ProcessConfig) {
-        let system = config.system;
-        let report = &self.scanned.planned.report;
-        self.groups.print_purge_warning();
-        table::print_backlogs(&self.scanned.backlogs, config);
-        self.scanned.head.notes.accounting.iter().for_each(|all| table::print_accounting(all, system));
-        println!("\n{}", table::totals(report, system));
-        if let Some(survey) = &report.survey {
-            println!("\n{}", table::survey(survey, report.proposed.acts));
-        }
-    }
-
-    /// Starts the last paragraph, which gives the next steps.
-    pub(crate) fn print_limit_warning(&self, config: &ProcessConfig) {
-        println!();
-        if let Some(waiting) = self.waiting_actions() {
-            let actions = count(waiting.actions, "action");
-            println!("{actions} would be skipped until more bookies are writable; see `trimtab disk rescue`.");
-        }
-        if let Some(why) = self.exceeded_limit(config) {
-            println!("A safety limit would stop this plan: {why}.");
-        }
     }
 
     /// The check that `apply` makes, with the configured limits. It only informs here.

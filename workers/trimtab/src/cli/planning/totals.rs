@@ -47,6 +47,10 @@ impl TargetRow {
         TargetRow { name, system: config.system, result: Err(error) }
     }
 
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.result.as_ref().is_ok_and(|figures| figures.is_over_limit)
+    }
+
     fn has_size(&self, figures: &Figures) -> bool {
         self.system.has_sizes() || figures.proposed.acts == 0
     }

@@ -7,12 +7,14 @@ use serde_json::json;
 use tokio::time::Instant;
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
+use trimtab_scanner::internal::view::Detail;
 
 use super::{WithStorage, interrupted_exit, with_notes};
 use crate::api::planning::{History, PlanInput, PlanSession, ScanRequest, open_evidence_log};
 use crate::cli::deployment::{RECONNECT, watch_start_up};
+use crate::cli::plan::NextCommand;
 use crate::cli::planning::{self, Findings, TargetRow, Total};
-use crate::cli::{Context, Exit};
+use crate::cli::{Context, Exit, table};
 use crate::config::ProcessConfig;
 use crate::error::{describe_error, is_outage, unless_stopped};
 
@@ -33,8 +35,6 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
     let start = Instant::now();
     let mut targets: Vec<_> = configs.iter().map(|config| Scheduled { config, live: None, due: Some(start) }).collect();
     let mut rows: Vec<TargetRow> = Vec::new();
-    let next_step =
-        format!("Dry run: {} To execute actions, add --apply.", planning::describe_changes(configs).to_lowercase());
     let mut outages = 0;
     loop {
         // Opened for each round, so that other commands can use the state directory in between.
@@ -76,13 +76,23 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
             (true, false) => {}
             (false, true) => {
                 planning::print_totals(&rows, &total);
-                println!("\n{next_step}");
+                println!();
+                print_next_step(configs, &rows)?;
             }
-            (false, false) => println!("{next_step}"),
+            (false, false) => print_next_step(configs, &rows)?,
         }
         let Some(next) = targets.iter().filter_map(|target| target.due).min() else { return Ok(total.exit) };
         tokio::select! { () = stop.cancelled() => return Ok(total.exit), () = tokio::time::sleep_until(next) => {} }
     }
+}
+
+fn print_next_step(configs: &[ProcessConfig], rows: &[TargetRow]) -> anyhow::Result<()> {
+    let changes = planning::describe_changes(configs).to_lowercase();
+    if rows.iter().any(TargetRow::is_over_limit) {
+        return NextCommand::saving_plan().print(&format!("Dry run: {changes} To save a plan that you can approve:"));
+    }
+    table::print_text(&format!("Dry run: {changes} To execute actions, add --apply."));
+    Ok(())
 }
 
 impl Scheduled<'_> {
@@ -129,10 +139,8 @@ fn print_findings(
         let result = WithStorage { result: &report, storage: notes.storage };
         println!("{}", with_notes(&result, &notes.warnings, notes.accounting.as_ref())?);
     } else {
-        findings.print_result(config);
-        findings.print_groups(config.system);
-        findings.print_totals(config);
-        findings.print_limit_warning(config);
+        findings.print_view(config, Detail::Brief);
+        println!();
     }
     Ok(TargetRow::planned(
         config,

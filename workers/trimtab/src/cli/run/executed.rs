@@ -1,19 +1,19 @@
-//! Names the actions that `run --apply` has executed, and sums up the data that it left.
+//! Names the actions that `run --apply` has executed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use trimtab_events::internal::count;
-use trimtab_events::{Accounting, Status, Verdict};
+use trimtab_events::{Status, Verdict};
 use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView};
-use trimtab_runtime::internal::systems::{Profile, Storage};
+use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::journal::{Journal, JournalError, Record};
 use trimtab_state::scans::Tally;
 use uuid::Uuid;
 
 use crate::cli::audit::terms::{describe_freed, describe_messages};
-use crate::cli::table::{printable, size};
+use crate::cli::table::printable;
 use crate::terminal::layout::Width;
 
 const LISTED: usize = 10;
@@ -73,26 +73,5 @@ fn describe(outcome: &Record, messages: Option<String>, system: &Profile) -> Str
         _ if amounts.is_empty() => action,
         line if width.fits(&line) => line,
         _ => format!("{action}:\n{}", width.wrap("  ", &amounts)),
-    }
-}
-
-/// The scan preceded the actions, so its reclaimable bytes are out of date and are not shown.
-pub(super) fn print_remainder(all: &Accounting, system: &Profile) {
-    let mut parts = match system.storage {
-        Storage::Messages => vec![(all.retained_bytes.saturating_add(all.held_bytes), "kept")],
-        _ => vec![(all.retained_bytes, "retained"), (all.held_bytes, "held by cursors")],
-    };
-    parts.push((all.not_evaluated_bytes, "not evaluated"));
-    parts.retain(|(bytes, _)| *bytes > 0);
-    if !parts.is_empty() || all.unmeasured_ledgers > 0 {
-        print_wrapped!("\nOther data; `trimtab plan` gives the causes:");
-        parts.iter().for_each(|(bytes, label)| println!("  {:>10}  {label}", size(*bytes)));
-    }
-    if all.unmeasured_ledgers > 0 {
-        print_wrapped!("  {:>10}  {}, open or not read", "unknown", count(all.unmeasured_ledgers, "last ledger"));
-    }
-    for (code, entry) in &all.not_evaluated {
-        print_wrapped!("\nNot evaluated ({code}): {}", count(entry.resources, "resource"));
-        print_wrapped!("  Example: {}\n  Next step: {}", printable(&entry.example), entry.next_step);
     }
 }

@@ -138,7 +138,7 @@ async fn print_result(
                     }
                 }
                 table::print_freed_storage(storage.as_ref());
-                accounting.into_iter().for_each(|all| executed::print_remainder(all, process.config.system));
+                accounting.into_iter().for_each(|all| table::print_accounting(all, process.config.system));
             }
             for problem in summary.iter().flat_map(|summary| &summary.problems) {
                 eprintln!("{prefix}incomplete: {}", table::printable(problem));

@@ -1,17 +1,17 @@
-//! Prints the reasons for each item of a plan, for `plan --explain`.
+//! Prints the reasons for each item of a plan, for `--explain`.
 
 use anyhow::Context as _;
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Holder, ImpliedReader, PlanItem, show_ledgers};
-use trimtab_policy::internal::load::SHARED_CAUSE;
+use trimtab_events::{Holder, ImpliedReader, PlanItem, STORAGE, STORAGE_AFTER_TRIM, show_ledgers};
 use trimtab_policy::internal::load::advice::Advice;
 use trimtab_runtime::clock::{ago, timestamp};
 use trimtab_runtime::internal::systems::{Profile, Storage};
 use trimtab_scanner::plan::Spool;
 
-use super::{ledger_size, printable};
+use super::{Groups, ledger_size, print_text, printable};
 use crate::cli::text::strip_code;
 use crate::config::show_bytes;
+use crate::terminal::layout::Width;
 
 /// The maximum number of items in a truncated listing.
 const LISTED: usize = 200;
@@ -22,43 +22,43 @@ pub(crate) fn print_explanations(
     truncate: bool,
     system: &Profile,
 ) -> anyhow::Result<()> {
-    let count = spool.count();
+    let (count, mut groups) = (spool.count(), Groups::default());
     if count > 0 {
-        println!();
+        println!("\nReasons:");
     }
     for (index, line) in spool.lines().context("cannot read the plan's temporary file")?.enumerate() {
-        if truncate && index == LISTED {
-            println!("… and {} more; --output json shows all", count - LISTED as u64);
-            break;
-        }
         let item = PlanItem::from_json(&line?)?;
-        println!("{:<16} {}", item.verdict, item.subject);
-        if !item.ledgers.is_empty() {
-            println!(
-                "                 {} {}, {}",
-                if item.ledgers.len() == 1 { "ledger" } else { "ledgers" },
-                show_ledgers(&item.ledgers),
-                ledger_size(item.bytes, system)
-            );
-        }
-        for reason in &item.reasons {
-            println!("                 {}: {}", reason.rule, strip_code(&reason.rule, &reason.says));
-            let inputs: Vec<_> =
-                reason.inputs.iter().filter(|(k, _)| *k != SHARED_CAUSE).map(|(k, v)| format!("{k}={v}")).collect();
-            if let Some(advice) = Advice::of(std::slice::from_ref(reason)) {
-                advice.script().iter().for_each(|line| println!("                 {}", printable(line)));
-            } else if !inputs.is_empty() {
-                println!("                 {}", inputs.join(" "));
-            }
-        }
-        if let Some(next_step) = trimtab_policy::next_step(&item.subject, &item.reasons) {
-            println!("                 next step: {next_step}");
-        }
-        if let Some(holder) = &item.holder {
-            println!("                 {}", describe_holder(holder, now_ms, system));
+        groups.add(&item);
+        if !truncate || index < LISTED {
+            print_explanation(&item, now_ms, system);
+        } else if index == LISTED {
+            println!("… and {} more; --explain NAME shows any of them", count - LISTED as u64);
         }
     }
+    if truncate {
+        groups.print(system);
+    }
     Ok(())
+}
+
+pub(crate) fn print_explanation(item: &PlanItem, now_ms: i64, system: &Profile) {
+    let print_point = |text: String| println!("{}", Width::of_stdout().wrap("  - ", &printable(&text)));
+    print_text(&format!("{} {}", item.verdict, item.subject));
+    if !item.ledgers.is_empty() {
+        let noun = if item.ledgers.len() == 1 { "ledger" } else { "ledgers" };
+        print_point(format!("{noun} {}, {}", show_ledgers(&item.ledgers), ledger_size(item.bytes, system)));
+    } else if let Some(bytes) = item.reasons.iter().find_map(|reason| reason.inputs.get("size_bytes")) {
+        print_point(format!("size: {}", bytes.parse().map_or("unknown".to_owned(), show_bytes)));
+    }
+    for reason in item.reasons.iter().filter(|reason| ![STORAGE, STORAGE_AFTER_TRIM].contains(&&*reason.rule)) {
+        print_point(format!("{}: {}", reason.rule, strip_code(&reason.rule, &reason.says)));
+        let script = Advice::of(std::slice::from_ref(reason)).map(|advice| advice.script());
+        script.iter().flatten().for_each(|line| println!("    {}", printable(line)));
+    }
+    if let Some(next_step) = trimtab_policy::next_step(&item.subject, &item.reasons) {
+        print_point(format!("next step: {next_step}"));
+    }
+    item.holder.iter().for_each(|holder| print_point(describe_holder(holder, now_ms, system)));
 }
 
 fn describe_holder(holder: &Holder, now_ms: i64, system: &Profile) -> String {
@@ -67,7 +67,7 @@ fn describe_holder(holder: &Holder, now_ms: i64, system: &Profile) -> String {
         Storage::Messages if ImpliedReader::parse(&name).is_some() => return format!("held by {name}, about {size}"),
         Storage::Messages => format!("consumer {name} at sequence {}, about {size}", position.entry),
         Storage::UnsizedLedgers => format!("subscriber {name} at message {}, size unknown,", position.entry),
-        Storage::Ledgers => format!("cursor {name} at {position}, {size}"),
+        Storage::Ledgers => format!("cursor {name} in ledger {}, {size}", position.ledger),
     };
     match holder.since_ms {
         ..=0 => format!("held by {held} since an unknown time"),

@@ -10,16 +10,6 @@ pub(crate) fn ledger_size(bytes: i64, system: &Profile) -> String {
     if system.has_sizes() { show_bytes(bytes) } else { "size unknown".to_owned() }
 }
 
-/// What the proposed actions would free.
-pub(super) fn reclaimable(ledgers: u64, bytes: i64, system: &Profile) -> String {
-    match (system.storage, ledgers) {
-        (Storage::UnsizedLedgers, 0) => "0 ledgers".to_owned(),
-        (Storage::UnsizedLedgers, _) => format!("{} (size unknown)", count(ledgers, "ledger")),
-        (_, 0) => format!("{} (one replica)", show_bytes(bytes)),
-        _ => format!("{}, {} (one replica)", count(ledgers, "ledger"), show_bytes(bytes)),
-    }
-}
-
 /// What the executed actions freed. `acted` is true if any of them may have changed the target.
 pub(crate) fn describe_freed(ledgers: u64, bytes: i64, acted: bool, system: &Profile) -> String {
     match (system.storage, ledgers, show_bytes(bytes)) {

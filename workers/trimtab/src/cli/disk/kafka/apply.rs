@@ -11,23 +11,36 @@ use super::plan_file::FreePlan;
 use super::protections::{Holds, Protections};
 use super::records::{Change, LOG, Records};
 use super::summary::Summary;
-use super::{check_state_volume, open_broker, text, usage_unless_busy};
+use super::{check_state_volume, open_broker, text, usage_unless_busy, view};
+use crate::api::execution::Approval;
+use crate::cli::apply::Reviewer;
 use crate::cli::args::ApplyArgs;
+use crate::cli::progress::ApplyProgress;
 use crate::cli::table::printable;
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
-use crate::error::{LimitExceeded, Usage};
+use crate::error::Usage;
 use crate::wiring::StoreAccess;
 
-pub(crate) async fn apply(context: &Context, args: &ApplyArgs, plan: &FreePlan) -> anyhow::Result<Exit> {
+pub(crate) async fn apply(
+    context: &Context,
+    args: &ApplyArgs,
+    plan: &FreePlan,
+    reviewer: Reviewer<'_>,
+) -> anyhow::Result<Exit> {
     let mut config = context.global.kafka_config()?;
     args.caps.apply(&mut config)?;
     config.override_bus(args.nats.as_deref());
     check_plan(plan, &config)?;
-    if let Some(why) = plan.exceeded_limit(&config.caps, Clock::system().now_ms()) {
-        eprintln!("{}", LimitExceeded(why));
-        return Ok(Exit::Stopped);
+    let excess = plan.excess(&config.caps, Clock::system().now_ms());
+    if !context.json() && reviewer.must_review(excess.as_ref()) {
+        view::print_plan(plan, excess.as_ref());
+        text::warn_of_exposure(&plan.selection.exposed);
+        println!();
     }
+    let Some(approval) = reviewer.approve(excess).await? else { return Ok(Exit::Stopped) };
+    // The plan can have expired while the operator read it.
+    check_plan(plan, &config)?;
     let broker = open_broker(&plan.log_dirs, Some(&plan.properties), Access::Locked)?;
     if (broker.cluster_id(), broker.node_id()) != (&plan.cluster_id, &plan.broker) {
         let (planned, found) = (format!("{} of cluster {}", plan.broker, plan.cluster_id), broker.node_id());
@@ -39,7 +52,7 @@ pub(crate) async fn apply(context: &Context, args: &ApplyArgs, plan: &FreePlan) 
     broker.warnings().iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
     check_state_volume(&config, &broker)?;
     let protections = Protections::open(context, config, StoreAccess::Shared, &plan.exclude).await?;
-    let result = remove_all(context, plan, &broker, &protections).await;
+    let result = remove_all(context, plan, &broker, &protections, &approval).await;
     protections.process.shut_down().await;
     result
 }
@@ -61,6 +74,7 @@ async fn remove_all(
     plan: &FreePlan,
     broker: &Broker,
     protections: &Protections,
+    approval: &Approval,
 ) -> anyhow::Result<Exit> {
     let removals = &plan.selection.removals;
     if let Some(directory) = &plan.state_dir {
@@ -70,11 +84,13 @@ async fn remove_all(
     let verdict = if plan.move_to.is_some() { "move-segments" } else { "delete-segments" };
     let records = Records { journal: protections.process.open_forwarded_log(LOG)?, broker, run: plan.id, verdict };
     records.conclude_interrupted().await?;
-    let mut run = Run { context, plan, broker, protections, holds, records, archive: None, changes: Vec::new() };
+    let progress = ApplyProgress::new(removals.len() as u64);
+    let mut run =
+        Run { context, progress, plan, broker, protections, holds, records, archive: None, changes: Vec::new() };
     if !removals.is_empty() {
         let archive = plan.archive().map(|path| Archive::create(broker, &path, removals));
         run.archive = archive.transpose().map_err(usage_unless_busy)?;
-        run.records.approve(removals.len(), plan.bytes()).await?;
+        run.records.approve(removals.len(), plan.bytes(), approval).await?;
     }
     let removed = run.remove_planned().await;
     run.finish(removed).await
@@ -82,6 +98,7 @@ async fn remove_all(
 
 struct Run<'a> {
     context: &'a Context,
+    progress: ApplyProgress,
     plan: &'a FreePlan,
     broker: &'a Broker,
     protections: &'a Protections,
@@ -148,6 +165,7 @@ impl Run<'_> {
     }
 
     fn report(&mut self, change: Change) -> anyhow::Result<()> {
+        self.progress.advance(1);
         change.print(self.context.json(), "freed")?;
         self.changes.push(change);
         Ok(())
@@ -157,6 +175,7 @@ impl Run<'_> {
         // More can have expired or been protected since the plan.
         let refreshed = self.protections.refresh(&mut self.holds).await;
         let exposed = self.broker.find_exposed(self.request(&|topic, partition| self.holds.look_up(topic, partition)));
+        drop(self.progress);
         Summary { changes: self.changes, exposed, removed, refreshed }.report(self.context, self.plan, self.broker)
     }
 

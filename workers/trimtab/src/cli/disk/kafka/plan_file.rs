@@ -1,20 +1,21 @@
 //! The plan of `disk free`, and its safety limits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use trimtab_events::internal::input::Input;
 use trimtab_events::internal::shares::{ResourceCounts, ResourceShares};
 use trimtab_events::{Proposed, ScanRef, ScanReport, Scope};
 use trimtab_recovery::internal::{Override, Removal, Selection};
 use trimtab_runtime::internal::systems::KAFKA;
+use trimtab_scanner::internal::{Excess, PlanFile};
 use trimtab_state::caps::Caps;
-use trimtab_state::internal::scans::{Resources, check_volume};
-use trimtab_state::internal::sufficient_caps;
+use trimtab_state::internal::describe_excess;
+use trimtab_state::internal::scans::Resources;
 use trimtab_state::scans::check_clock_skew;
 use uuid::Uuid;
 
+use crate::cli::plan::ApplyHint;
 use crate::error::Usage;
 
 const FORMAT_FAMILY: &str = "trimtab.kafka-plan.";
@@ -39,20 +40,22 @@ pub(crate) struct FreePlan {
     /// Where the protections were read.
     pub(super) state_dir: Option<PathBuf>,
     pub(super) nats_store: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) apply: Option<ApplyHint>,
     pub(super) selection: Selection,
 }
 
 impl FreePlan {
     /// Returns `None` if the file is not of this kind.
-    pub(crate) fn read(file: &Path) -> Result<Option<FreePlan>, Usage> {
+    pub(crate) fn decode(file: &PlanFile) -> Result<Option<FreePlan>, Usage> {
         #[derive(Deserialize)]
         struct Head {
             format: String,
         }
-        let text = Input::Plan.read_text(file).unwrap_or_default();
+        let text = file.header();
         let head = serde_json::from_str::<Head>(&text).ok().filter(|head| head.format.starts_with(FORMAT_FAMILY));
         let invalid =
-            |why: String| Usage(format!("{} {why}; create a new plan with `trimtab disk free`", file.display()));
+            |why: String| Usage(format!("{} {why}; create a new plan with `trimtab disk free`", file.path.display()));
         match head {
             None => Ok(None),
             Some(head) if head.format != FORMAT => {
@@ -71,24 +74,10 @@ impl FreePlan {
         self.move_to.as_ref().map(|directory| directory.join(self.id.to_string()))
     }
 
-    /// The safety limit that stops this plan.
-    pub(super) fn exceeded_limit(&self, caps: &Caps, now_ms: i64) -> Option<String> {
+    pub(super) fn excess(&self, caps: &Caps, now_ms: i64) -> Option<Excess> {
         let (report, resources) = self.as_scan();
-        check_clock_skew(self.settings_ms.unwrap_or(0), 0, now_ms, caps)
-            .or_else(|| check_volume(&report, resources, caps))
-    }
-
-    /// The flags that raise the default or configured limits as far as this plan needs.
-    pub(super) fn limit_flags(&self, caps: &Caps) -> String {
-        let (report, resources) = self.as_scan();
-        let needed = sufficient_caps(&report, resources, caps);
-        let flags = [
-            (needed.max_acts > caps.max_acts).then(|| format!(" --max-acts {}", needed.max_acts)),
-            (needed.max_bytes > caps.max_bytes)
-                .then(|| format!(" --max-bytes {}GiB", needed.max_bytes.div_ceil(1 << 30))),
-            (needed.max_share > caps.max_share).then(|| format!(" --max-share {}", needed.max_share)),
-        ];
-        flags.into_iter().flatten().collect()
+        let stop = check_clock_skew(self.settings_ms.unwrap_or(0), 0, now_ms, caps).map(Excess::Stop);
+        stop.or_else(|| describe_excess(&report, resources, caps).map(Excess::Limit))
     }
 
     /// One partition is one action.

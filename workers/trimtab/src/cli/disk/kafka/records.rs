@@ -16,6 +16,7 @@ use trimtab_runtime::telemetry;
 use uuid::Uuid;
 
 use super::protections::subject_of;
+use crate::api::execution::Approval;
 use crate::cli::table::{printable, size};
 use crate::wiring;
 
@@ -87,11 +88,11 @@ impl Change {
 
 impl Records<'_> {
     /// Names the user who started the run.
-    pub(super) async fn approve(&self, acts: usize, bytes: u64) -> Result<u64, JournalError> {
+    pub(super) async fn approve(&self, acts: usize, bytes: u64, approval: &Approval) -> Result<u64, JournalError> {
         let body = json!({
             "by": wiring::user_name(), "target": KAFKA.name, "cluster": self.broker.cluster_id(), "acts": acts, "bytes": bytes,
         });
-        self.write(RecordKind::Approve, self.run, "", body).await
+        self.write(RecordKind::Approve, self.run, "", approval.add_to(body)).await
     }
 
     /// `evidence` describes the segments.

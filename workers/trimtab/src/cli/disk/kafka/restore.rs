@@ -29,7 +29,7 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
     let partitions = restore.find_missing()?;
     if let Some(records) = records.as_ref().filter(|_| !partitions.is_empty()) {
         let bytes = partitions.iter().flat_map(|(_, missing)| missing).map(Missing::bytes).sum();
-        records.approve(partitions.len(), bytes).await?;
+        records.approve(partitions.len(), bytes, &Default::default()).await?;
     }
     let (mut bytes, mut incomplete, mut recorded) = (0, Vec::new(), Ok(()));
     for (removal, missing) in partitions {

@@ -14,12 +14,11 @@ use trimtab_runtime::worker::Failure;
 use trimtab_state::caps::Caps;
 use trimtab_target_api::internal::loading::Loading;
 
-use crate::api::apply::Execution;
+use crate::api::execution::Execution;
 use crate::api::planning::{History, PlanInput, PlanSession, ScanRequest, open_evidence_log};
 use crate::api::{Client, Plan};
 use crate::cli::disk::local_files::to_failure;
 use crate::cli::planning::Findings;
-use crate::cli::table::Groups;
 use crate::config::ProcessConfig;
 use crate::error::unless_stopped;
 
@@ -56,7 +55,7 @@ impl<'a> PlanActions<'a> {
         let request = ScanRequest { is_saved: true, ..ScanRequest::new(config, &input, &self.scope) };
         let scanned = Box::pin(session.scan(request, &mut keep_action)).await;
         session.close().await;
-        let findings = Findings { scanned: scanned?, groups: Groups::default() };
+        let findings = Findings { scanned: scanned?, items: Default::default() };
         self.sufficient_caps.set(with_margin(findings.sufficient_caps(&config.caps), &config.caps));
         let exceeded_limit = findings.exceeded_limit(config);
         let mut document = findings.scanned.head;

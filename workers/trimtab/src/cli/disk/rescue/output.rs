@@ -9,7 +9,7 @@ use trimtab_executor::internal::rescue::{Ending, Event, Summary, WindowReport};
 
 use super::text::{self, Text};
 use crate::cli::Exit;
-use crate::cli::plan::ApplyCommand;
+use crate::cli::plan::NextCommand;
 use crate::cli::table::printable;
 use crate::terminal::layout::Width;
 
@@ -88,7 +88,7 @@ impl Output {
     }
 
     /// `again` is this command with the safety limits that its plan needs.
-    pub(super) fn finish(mut self, summary: &Summary, again: ApplyCommand) -> anyhow::Result<Exit> {
+    pub(super) fn finish(mut self, summary: &Summary, again: NextCommand) -> anyhow::Result<Exit> {
         if self.json {
             self.print(&Event::Summary(summary.clone()));
         } else {
@@ -105,7 +105,7 @@ impl Output {
         })
     }
 
-    fn print_next(&self, ending: Ending, again: ApplyCommand) -> anyhow::Result<()> {
+    fn print_next(&self, ending: Ending, again: NextCommand) -> anyhow::Result<()> {
         let overrides = || OVERRIDES.iter().filter(|(code, _)| self.codes.contains(*code));
         let mut flags: Vec<&str> = overrides().filter_map(|(_, flag)| *flag).collect();
         let introduction = match (self.applies, ending) {
@@ -130,7 +130,10 @@ impl Output {
         if self.codes.contains("caps") {
             print_line("The next command plans again, so its safety limits have a small margin.");
         }
-        print_line(&format!("{introduction}\n  {}", again.rescue_line(&flags)?));
+        print_line(&format!(
+            "{introduction}\n  {}",
+            flags.into_iter().fold(again, |command, flag| command.with(flag, None)).line()?
+        ));
         Ok(())
     }
 }

@@ -3,8 +3,7 @@
 use trimtab_events::names::{Naming, Pattern};
 use trimtab_runtime::internal::systems::{Profile, Storage};
 
-const UNGUARDED: &str =
-    "allow_unguarded = true  # the server does not check for active clients; see docs/jetstream.md\n";
+const UNGUARDED: &str = "allow_unguarded = true  # first read \"What can be lost\" in docs/jetstream.md\n";
 
 /// A rule that moves an idle subscriber. `None` if no pattern can express the name of its log.
 pub(super) fn stale_rule(log: &str, subscriber: &str, system: &Profile) -> Option<String> {

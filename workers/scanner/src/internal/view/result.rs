@@ -1,0 +1,122 @@
+//! The first lines of a view, which state the result.
+
+use trimtab_events::internal::bookies::WaitingActions;
+use trimtab_events::internal::byte_causes::ByteCauses;
+use trimtab_events::internal::count;
+use trimtab_events::{ByteCount, Proposed, StorageTotals};
+use trimtab_runtime::internal::systems::Profile;
+use trimtab_runtime::values::show_bytes;
+
+use super::{Detail, PlanView, size};
+
+impl PlanView<'_> {
+    /// The result and everything that qualifies it, as sentences.
+    pub fn result(&self) -> Vec<String> {
+        let mut lines = vec![self.headline()];
+        if let Some(totals) = self.notes.storage.filter(|totals| !totals.is_zero()) {
+            lines.push(format!("That is {}.", describe_storage(&totals)));
+            if self.detail == Detail::Full {
+                lines.extend(totals.notes().map(str::to_owned));
+            }
+        }
+        lines.extend(self.notes.accounting.iter().flat_map(|all| &all.orphans).map(|all| all.describe(show_bytes)));
+        lines.extend(WaitingActions::of(self.notes).map(|waiting| waiting.to_string()));
+        lines
+    }
+
+    fn headline(&self) -> String {
+        let (actions, unknown) = (&self.items.actions, self.plan.totals.unknown);
+        let incomplete = (!self.plan.complete).then(|| "the scan is incomplete".to_owned());
+        let unknown = (unknown > 0).then(|| format!("{} could not be evaluated", count(unknown, "resource")));
+        let caveats = Vec::from_iter(incomplete.into_iter().chain(unknown));
+        let mut text = match actions.proposed.acts {
+            0 if caveats.is_empty() && !self.may_become_reclaimable() => "Nothing to reclaim".to_owned(),
+            0 => "Nothing can be reclaimed now".to_owned(),
+            _ => describe_proposed(self.freed(), self.system),
+        };
+        if !caveats.is_empty() {
+            text += &format!(", but {}", caveats.join(" and "));
+        }
+        if actions.marks > 0 {
+            text += &format!("; {} would be marked for a later action", count(actions.marks, self.system.subscriber));
+        }
+        text + "."
+    }
+
+    /// A trim and a move can free the same ledgers, which the storage figure counts once.
+    fn freed(&self) -> Proposed {
+        let sum = self.items.actions.proposed;
+        let distinct = self.notes.storage.filter(|all| all.logical.complete).and_then(|all| all.logical.bytes);
+        Proposed { bytes: distinct.map_or(sum.bytes, |bytes| bytes.min(sum.bytes)), ..sum }
+    }
+
+    fn may_become_reclaimable(&self) -> bool {
+        let has_held_data = self.notes.accounting.as_ref().is_some_and(|all| {
+            all.held_bytes > 0 || all.orphans.as_ref().is_some_and(|sizes| !sizes.topics.is_empty())
+        });
+        has_held_data
+            || self.items.actions.marks > 0
+            || !self.items.findings.is_empty()
+            || !self.backlogs.is_empty()
+            || ByteCauses::of(self.notes).is_some_and(|causes| !causes.0.is_empty())
+    }
+}
+
+/// The number of proposed actions and what they would free.
+pub fn describe_proposed(proposed: Proposed, system: &Profile) -> String {
+    let ledgers = count(proposed.ledgers, "ledger");
+    let freed = match (system.has_sizes(), proposed.ledgers) {
+        _ if proposed.acts == 0 => return "no action is proposed".to_owned(),
+        (false, 0) => ledgers,
+        (false, _) => format!("{ledgers} (size unknown)"),
+        (true, _) => format!("{} (one replica)", size(proposed.bytes)),
+    };
+    format!("{} would free {freed}", count(proposed.acts, "action"))
+}
+
+/// The amounts on the bookies and in tiered storage.
+pub fn describe_storage(totals: &StorageTotals) -> String {
+    let amount = |figure: ByteCount, is_estimate: bool| match figure.bytes {
+        None => "an unknown amount".to_owned(),
+        Some(bytes) if !figure.complete => format!("at least {}", size(bytes)),
+        Some(bytes) if is_estimate => format!("about {}", size(bytes)),
+        Some(bytes) => size(bytes),
+    };
+    let bookies = format!("{} on bookies after compaction", amount(totals.bookie, totals.bookie_estimated));
+    match totals.tiered.bytes {
+        Some(0) => bookies,
+        _ => format!("{bookies}, and {} offloaded", amount(totals.tiered, false)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trimtab_events::internal::FromJson;
+    use trimtab_events::{PlanDocument, PlanNotes};
+    use trimtab_runtime::internal::systems::JETSTREAM;
+
+    use super::super::ItemSummary;
+    use super::*;
+
+    fn headline(complete: bool, unknown: u64, marks: u64) -> String {
+        let example = include_str!("../../../../../schemas/examples/0.1.0/plan.json");
+        let (mut plan, mut items) = (PlanDocument::from_json(example).unwrap().plan, ItemSummary::default());
+        (plan.complete, plan.totals.unknown, items.actions.marks) = (complete, unknown, marks);
+        let notes = &PlanNotes::default();
+        PlanView { plan: &plan, notes, items: &items, backlogs: &[], system: JETSTREAM, detail: Detail::Brief }
+            .headline()
+    }
+
+    #[test]
+    fn only_a_complete_scan_without_findings_has_nothing_to_reclaim() {
+        assert_eq!(headline(true, 0, 0), "Nothing to reclaim.");
+        assert_eq!(
+            headline(true, 0, 2),
+            "Nothing can be reclaimed now; 2 consumers would be marked for a later action."
+        );
+        assert_eq!(
+            headline(false, 1, 0),
+            "Nothing can be reclaimed now, but the scan is incomplete and 1 resource could not be evaluated."
+        );
+    }
+}
