@@ -63,14 +63,14 @@ fn a_command_that_acts_never_widens_a_name() {
         let _ = run(state.path(), &[&save[..], &[flag, name]].concat());
         std::fs::remove_file(&file).unwrap();
     }
+    let _ = plan(PULSAR, &["--topic", "acme//t"]).exits(1);
     let _ = plan(PULSAR, &["--explain", subscriber, "-o", file.to_str().unwrap()]).exits(2);
 }
 
 #[test]
 fn reasons_use_human_units_and_terms() {
     let config = tempfile::NamedTempFile::new().unwrap();
-    let rules =
-        "[[rules]]\nmatch = ['acme/size/*']\nmin_reclaim = '1GiB'\n[[rules]]\nstale_after = '1h'\ntrust = 'field'";
+    let rules = "[[rules]]\nmatch = ['acme/week/caught-up']\nmin_reclaim = '1GiB'\n[[rules]]\nstale_after = '1h'\ntrust = 'field'";
     std::fs::write(&config, rules).unwrap();
     let mut text = String::new();
     for source in [PULSAR, HEDWIG, ORPHANS] {

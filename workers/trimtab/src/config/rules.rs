@@ -18,7 +18,7 @@ use super::{ConfigError, ProcessConfig, parse_bytes, schema};
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RuleSettings {
-    /// Name of the rule in reasons. Defaults to its position, such as `rules[0]`.
+    /// Name of the rule in reasons. Defaults to its position, such as `rule 1`.
     pub(crate) name: String,
     /// Globs over `tenant/namespace/topic`. `*` matches within one part and `**` across parts. An empty list matches
     /// every topic.

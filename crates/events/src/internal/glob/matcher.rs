@@ -6,6 +6,8 @@ use globset::{Error, Glob, GlobBuilder, GlobSet};
 
 use super::check_size;
 
+const MAX_ALTERNATIVES: usize = 16;
+
 /// A valid glob, with the meaning that `globset` gives it.
 #[derive(Debug, Clone)]
 pub struct Matcher {
@@ -18,10 +20,11 @@ pub struct Matcher {
 enum Form {
     /// `**`.
     Everything,
-    /// Only `*` and `?`.
-    Wildcards,
-    /// The same, followed by `/**`.
-    Below,
+    /// Alternatives with only `*` and `?`. They are prefixes if the glob ends in `/**`.
+    Wildcards {
+        globs: Vec<String>,
+        is_prefix: bool,
+    },
     Regex(Arc<LazyRegex>),
 }
 
@@ -41,16 +44,14 @@ impl LazyRegex {
 impl Matcher {
     /// With `has_segments`, only `**` matches a `/`. The text must pass [`check_size`] or [`Matcher::check_compiles`].
     pub fn new(text: &str, has_segments: bool) -> Result<Matcher, Error> {
-        let parent = text.strip_suffix("/**");
+        let prefix = text.strip_suffix("**").filter(|prefix| prefix.ends_with('/'));
         let form = if text == "**" {
             Form::Everything
-        } else if text.contains(['[', '{', '}', '\\']) || parent.unwrap_or(text).contains("**") {
+        } else if let Some(globs) = expand_braces(prefix.unwrap_or(text)) {
+            Form::Wildcards { globs, is_prefix: prefix.is_some() }
+        } else {
             let glob = GlobBuilder::new(text).literal_separator(has_segments).build()?;
             Form::Regex(Arc::new(LazyRegex { glob, compiled: OnceLock::new() }))
-        } else if parent.is_some() {
-            Form::Below
-        } else {
-            Form::Wildcards
         };
         Ok(Matcher { text: text.to_owned(), has_segments, form })
     }
@@ -70,11 +71,11 @@ impl Matcher {
 
     /// Whether the glob matches the whole name.
     pub fn is_match(&self, name: &str) -> bool {
-        let glob = self.text.as_bytes();
         match &self.form {
             Form::Everything => true,
-            Form::Wildcards => self.match_wildcards(glob, name.as_bytes(), false),
-            Form::Below => self.match_wildcards(&glob[..glob.len() - "**".len()], name.as_bytes(), true),
+            Form::Wildcards { globs, is_prefix } => {
+                globs.iter().any(|glob| self.match_wildcards(glob.as_bytes(), name.as_bytes(), *is_prefix))
+            }
             Form::Regex(regex) => regex.compile().is_ok_and(|set| set.is_match(name)),
         }
     }
@@ -105,4 +106,22 @@ impl Matcher {
             };
         }
     }
+}
+
+/// One glob for each choice of alternatives. `None` if the glob has other syntax than `*`, `?` and a few plain braces.
+fn expand_braces(glob: &str) -> Option<Vec<String>> {
+    if glob.contains(['[', '\\']) || glob.contains("**") {
+        return None;
+    }
+    let mut parts = glob.split('{');
+    let mut globs = vec![parts.next().filter(|start| !start.contains('}'))?.to_owned()];
+    for part in parts {
+        let (inner, after) = part.split_once('}').filter(|(_, after)| !after.contains('}'))?;
+        let choices = Vec::from_iter(inner.split(','));
+        if choices.contains(&"") || globs.len() * choices.len() > MAX_ALTERNATIVES {
+            return None;
+        }
+        globs = globs.iter().flat_map(|start| choices.iter().map(move |one| format!("{start}{one}{after}"))).collect();
+    }
+    Some(globs)
 }

@@ -74,7 +74,7 @@ impl Resolver<'_> {
 
     /// A scan reads whole topics and streams, so this replaces the name of a subscriber or segment.
     fn whole_resource(&self, text: &str, naming: Naming, flag: &str) -> Result<String, Usage> {
-        let pattern = Pattern::parse_printed(text).map_err(|e| Usage(e.to_string()))?;
+        let Ok(pattern) = Pattern::parse_printed(text) else { return Ok(text.to_owned()) };
         let is_segment = text.starts_with("segment://");
         if pattern.subscription().is_none() && !is_segment {
             return Ok(text.to_owned());
@@ -94,8 +94,9 @@ impl Resolver<'_> {
 
     fn choose_field(&self, text: String, naming: Naming, flag: Flag) -> Result<Field, Usage> {
         let system = self.config.system;
-        if !system.accepts_name(&text) {
-            return Err(Usage(format!("{} is not a {} name; check --from and --target", quote(&text), system.title)));
+        // The target's own check explains an invalid name.
+        if !system.accepts_name(&text) || Pattern::parse_printed(&text).is_err() {
+            return Ok(if flag == Flag::Namespace { Field::Namespace(text) } else { Field::Topic(text) });
         }
         let pattern = Pattern::parse_lenient(&text);
         if pattern.names_ledgers() && naming == Naming::Pulsar {
