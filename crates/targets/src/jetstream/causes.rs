@@ -65,8 +65,8 @@ impl Diagnosis<'_> {
 
     fn unreadable(&self, messages: u64, error: &TargetError) -> StoredPart {
         let step = match error.class {
-            Class::Refused => "allow trimtab's user the refused request (see --explain)",
-            _ => "plan again, because a request failed (see --explain)",
+            Class::Refused => "allow trimtab's user the refused request (details in `plan --explain`)",
+            _ => "plan again, because a request failed (details in `plan --explain`)",
         };
         self.part(Cause::UNKNOWN, messages, step).with([error.to_string()])
     }

@@ -69,7 +69,7 @@ fn hedwig_plan_lists_largest_holders_and_a_working_rule() {
     let out = text(&cli, &[&["plan", "--now", &days_after(HEDWIG_NOW_MS, 0)], &source[..]].concat()).exits(4).out;
     let listed = rows(&out, "local/t").into_iter().chain(rows(&out, "local/ns"));
     assert_eq!(listed.count(), 5, "{out}");
-    assert_eq!(rows(&out, "local/t01-idle"), ["local/t01-idle idle 200 unknown 40 d keep (no rule)"], "{out}");
+    assert_eq!(rows(&out, "local/t01-idle"), ["local/t01-idle idle 200 - 40 d keep (no rule)"], "{out}");
     assert_lacks(&out, &[" 0 B", "cursor", "namespace"]);
 
     cli.configure(&format!("{HEDWIG}{}", printed_rules(&out)));

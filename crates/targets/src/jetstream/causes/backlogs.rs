@@ -170,7 +170,11 @@ impl Diagnosis<'_> {
             ("then", "consumer reset {} trimtab-sweep --sequence {} -f"),
         ];
         let commands = commands.iter().filter_map(|(purpose, template)| self.command(purpose, template, &names));
-        self.part(Cause::UNNEEDED, messages, "free them by resetting a temporary consumer (see --explain)")
-            .with(commands)
+        self.part(
+            Cause::UNNEEDED,
+            messages,
+            "free them by resetting a temporary consumer (details in `plan --explain`)",
+        )
+        .with(commands)
     }
 }

@@ -79,8 +79,11 @@ impl Diagnosis<'_> {
             return unchecked(&format!("the store has more than {MAX_OBJECTS} objects and delete markers"));
         }
         let mut objects = self.part(Cause::OBJECTS, 0, "delete the objects that are no longer needed").with(list);
-        let mut markers =
-            self.part(Cause::DELETE_MARKERS, 0, "remove them once all watchers have seen them (see --explain)");
+        let mut markers = self.part(
+            Cause::DELETE_MARKERS,
+            0,
+            "remove them once all watchers have seen them (details in `plan --explain`)",
+        );
         let read = |(subject, messages): (String, u64)| async move {
             (self.read_last(self.name, &subject).await, subject, messages)
         };
@@ -129,7 +132,7 @@ impl Diagnosis<'_> {
             let age_s = ((self.stream.read_ms - written_ns / 1_000_000) / 1_000).max(0);
             part.details.push(format!("{chunks}, last written {} ago", show_seconds(age_s)));
             if age_s >= UPLOAD_TIMEOUT_S {
-                "if their uploads have ended, purge them (see --explain)".clone_into(&mut part.next_step);
+                "if their uploads have ended, purge them (details in `plan --explain`)".clone_into(&mut part.next_step);
                 part.details.extend(self.command(
                     "to purge them",
                     "stream purge {} --subject {}",

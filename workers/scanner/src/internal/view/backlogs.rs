@@ -1,5 +1,6 @@
 //! The largest backlogs and the rules that would reclaim them.
 
+use trimtab_events::Verdict;
 use trimtab_runtime::clock::ago;
 use trimtab_runtime::internal::systems::{Profile, Storage};
 
@@ -15,7 +16,7 @@ pub fn describe_backlogs(backlogs: &Backlogs, system: &Profile, section: Option<
     let Backlogs { subscribers, streams } = backlogs;
     let (title, idle) = match system.storage {
         Storage::Messages => ("Consumers that hold messages (sizes are estimates and can overlap):", "idle for"),
-        _ => ("Subscribers that hold messages in closed ledgers:", "unchanged for"),
+        _ => ("Subscribers that hold messages in closed ledgers (sizes are unknown):", "unchanged"),
     };
     let stream_title = "Streams that keep messages by their retention policy:";
     let mut blocks = list(title, subscribers, [system.log, system.subscriber], Some(idle), detail);
@@ -42,20 +43,24 @@ pub fn describe_backlogs(backlogs: &Backlogs, system: &Profile, section: Option<
 }
 
 fn list(title: &str, all: &Largest, names: [&str; 2], idle_title: Option<&str>, detail: Detail) -> Vec<Block> {
-    if all.count == 0 {
+    let is_kept =
+        |one: &&Backlog| one.verdict.as_ref().is_none_or(|(verdict, _)| !verdict.acts() || *verdict == Verdict::Mark);
+    let kept = Vec::from_iter(all.listed.iter().filter(is_kept));
+    if kept.is_empty() {
         return Vec::new();
     }
     let row = |backlog: &Backlog| {
         let name = backlog.log.split_once("://").map_or(backlog.log.as_str(), |(_, path)| path);
-        let size = backlog.bytes.map_or("unknown".to_owned(), size);
+        let size = backlog.bytes.map_or("-".to_owned(), size);
         let cells = [name.to_owned(), backlog.holder.clone(), backlog.messages.to_string(), size];
         cells.into_iter().chain(idle_title.map(|_| idle(backlog.idle))).chain([verdict(backlog)]).collect()
     };
-    let rows = Vec::from_iter(all.listed.iter().take(detail.limit(5)).map(row));
+    let rows = Vec::from_iter(kept.iter().copied().take(detail.limit(5)).map(row));
     let header = names.into_iter().chain(["messages", "size"]).chain(idle_title).chain(["verdict"]);
-    let more = all.count - rows.len() as u64;
+    let more = all.count - (all.listed.len() - kept.len() + rows.len()) as u64;
     let table = Block::Table { header: header.map(str::to_owned).collect(), numeric: &[2, 3], rows };
-    let more = (more > 0).then(|| Block::Note(format!("… and {more} more; narrow the scope with --include")));
+    let more = (more > 0)
+        .then(|| Block::Note(format!("… and {more} more of equal or smaller size; narrow the scope with --include")));
     [Block::Paragraph(title.to_owned()), table].into_iter().chain(more).collect()
 }
 

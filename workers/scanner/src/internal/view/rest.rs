@@ -80,13 +80,19 @@ fn describe_amounts(all: &Accounting, system: &Profile, detail: Detail) -> Vec<B
 }
 
 fn describe_unknown(all: &Accounting, detail: Detail) -> Vec<Block> {
-    let mut blocks = Vec::new();
-    for (code, entry) in &all.not_evaluated {
+    let (mut blocks, mut causes) = (Vec::new(), Vec::from_iter(&all.not_evaluated));
+    causes.sort_by_key(|(_, entry)| Reverse((entry.bytes, entry.resources)));
+    let others = causes.split_off(detail.limit(1).min(causes.len()));
+    for (code, entry) in causes {
         blocks.push(Block::Point(format!("{} not evaluated ({code}): {}", entry.resources, entry.next_step)));
         if detail == Detail::Full {
             let bytes = if entry.bytes > 0 { format!("At least {}", size(entry.bytes)) } else { "Size unknown".into() };
             blocks.push(Block::Note(format!("{bytes}. Example: {}", entry.example)));
         }
+    }
+    if !others.is_empty() {
+        let others = Vec::from_iter(others.iter().map(|(code, entry)| format!("{} {code}", entry.resources)));
+        blocks.push(Block::Point(format!("Also not evaluated: {}", others.join(", "))));
     }
     if all.assumed_policies > 0 {
         let topics = count(all.assumed_policies, "topic");

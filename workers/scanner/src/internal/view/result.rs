@@ -13,7 +13,7 @@ impl PlanView<'_> {
     /// The result and everything that qualifies it, as sentences.
     pub fn result(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
-        if let Some(totals) = self.notes.storage.filter(|totals| !totals.is_zero()) {
+        if let Some(totals) = self.notes.storage.filter(|totals| !totals.is_zero() && self.system.has_sizes()) {
             lines.push(format!("That is {}.", describe_storage(&totals)));
             if self.detail == Detail::Full {
                 lines.extend(totals.notes().map(str::to_owned));
@@ -27,7 +27,7 @@ impl PlanView<'_> {
     fn headline(&self) -> String {
         let (actions, unknown) = (&self.items.actions, self.plan.totals.unknown);
         let incomplete = (!self.plan.complete).then(|| "the scan is incomplete".to_owned());
-        let unknown = (unknown > 0).then(|| format!("{} could not be evaluated", count(unknown, "resource")));
+        let unknown = (unknown > 0).then(|| format!("{} not evaluated", count(unknown, "resource")));
         let caveats = Vec::from_iter(incomplete.into_iter().chain(unknown));
         let mut text = match actions.proposed.acts {
             0 if caveats.is_empty() && !self.may_become_reclaimable() => "Nothing to reclaim".to_owned(),
@@ -35,7 +35,7 @@ impl PlanView<'_> {
             _ => describe_proposed(self.freed(), self.system),
         };
         if !caveats.is_empty() {
-            text += &format!(", but {}", caveats.join(" and "));
+            text += &format!("; {}", caveats.join("; "));
         }
         if actions.marks > 0 {
             text += &format!("; {} would be marked for a later action", count(actions.marks, self.system.subscriber));
@@ -116,7 +116,7 @@ mod tests {
         );
         assert_eq!(
             headline(false, 1, 0),
-            "Nothing can be reclaimed now, but the scan is incomplete and 1 resource could not be evaluated."
+            "Nothing can be reclaimed now; the scan is incomplete; 1 resource not evaluated."
         );
     }
 }

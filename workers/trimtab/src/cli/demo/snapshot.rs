@@ -80,7 +80,8 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
 }
 
 async fn print_plan(config: &ProcessConfig, snapshot: &Path) -> anyhow::Result<()> {
-    let input = PlanInput::snapshot(config, snapshot, Some(TAKEN_MS)).await?;
+    let mut input = PlanInput::snapshot(config, snapshot, None).await?;
+    input.now_ms = Some(TAKEN_MS);
     let session = PlanSession::open(std::slice::from_ref(config), History::Read, &CancellationToken::new()).await?;
     let findings = Findings::scan(&session, ScanRequest::new(config, &input, &Scope::default()), None, false).await;
     session.close().await;

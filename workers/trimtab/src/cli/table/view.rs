@@ -1,9 +1,9 @@
 //! Lays out the view of a plan for a terminal.
 
-use trimtab_events::Accounting;
+use trimtab_events::{Accounting, SurveyReport};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_scanner::internal::Excess;
-use trimtab_scanner::internal::view::{Action, Block, LOSSES_TITLE, PlanView, REST_TITLE, describe_accounting};
+use trimtab_scanner::internal::view::{Action, Block, Detail, LOSSES_TITLE, PlanView, REST_TITLE, describe_accounting};
 
 use super::{print, print_unsecured, printable, survey, table};
 use crate::terminal::layout::Width;
@@ -54,7 +54,10 @@ pub(crate) fn print_rest(view: &PlanView<'_>) {
     print_section(REST_TITLE, &view.rest());
     if let Some(report) = &view.plan.survey {
         println!();
-        survey(report, view.items.actions.proposed.acts).lines().for_each(print_text);
+        let comparison = if view.detail == Detail::Full { report.comparison.clone() } else { Default::default() };
+        survey(&SurveyReport { comparison, ..report.clone() }, view.items.actions.proposed.acts)
+            .lines()
+            .for_each(print_text);
     }
 }
 
