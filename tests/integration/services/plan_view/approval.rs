@@ -56,7 +56,10 @@ fn only_yes_on_a_terminal_approves() {
     assert_eq!((fixture.trims(), fixture.approvals()), (0, vec![]));
 
     let applied = shell.answer(apply, "yes\n").exits(0).out;
-    assert!(applied.contains("2 done") && applied.contains("1 of 2 actions, ETA"), "{applied}");
+    assert!(
+        applied.contains("2 done") && applied.contains("1 of 2 actions, ETA") && !applied.contains("INFO"),
+        "{applied}"
+    );
     assert_eq!(fixture.approvals()[0]["approved_with"], "prompt");
 }
 

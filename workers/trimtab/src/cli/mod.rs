@@ -37,6 +37,7 @@ mod table;
 mod text;
 mod undo;
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use args::{FullArgs, FullCommand};
@@ -82,13 +83,25 @@ fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
         return telemetry::start_with_log_filter(role, &TelemetryConfig::default(), "error");
     }
     // The command itself reports an invalid configuration.
-    let config = args.global.process_config().map(|config| config.telemetry.into()).unwrap_or_default();
-    match &args.command {
-        // A rescue prints each step itself.
-        FullCommand::Disk(disk) if matches!(disk.command, Some(args::DiskCommand::Rescue(_))) => {
-            telemetry::start_with_log_filter(role, &config, "warn,trimtab::cli::signals=info")
-        }
-        _ => telemetry::start(role, &config),
+    let config = args.global.process_config().ok();
+    let is_quiet = prints_its_steps(&args.command, config.as_ref().is_some_and(|config| config.every.is_some()));
+    let config = config.map(|config| config.telemetry.into()).unwrap_or_default();
+    match is_quiet {
+        true => telemetry::start_with_log_filter(role, &config, "warn,trimtab::cli::signals=info"),
+        false => telemetry::start(role, &config),
+    }
+}
+
+/// Whether informational logs would only repeat and bury the command's own output.
+fn prints_its_steps(command: &FullCommand, has_schedule: bool) -> bool {
+    match command {
+        FullCommand::Disk(disk) => matches!(disk.command, Some(args::DiskCommand::Rescue(_))),
+        FullCommand::Released(command) if std::io::stderr().is_terminal() => match &**command {
+            Command::Plan(_) | Command::Apply(_) | Command::Undo(_) => true,
+            Command::Run(run) => run.every.is_none() && !run.follow && !has_schedule,
+            _ => false,
+        },
+        _ => false,
     }
 }
 

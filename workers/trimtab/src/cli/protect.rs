@@ -54,7 +54,7 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
             apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
             if !args.remove && is_kafka(&protection.subject) {
-                println!(
+                print_wrapped!(
                     "The name was not checked; `trimtab disk free` lists the partitions that it protects. The broker's \
                      own retention still applies."
                 );
@@ -99,9 +99,9 @@ async fn report_match(
     let checks = join_all(targets.iter().map(check)).await;
     let Some(result) = checks.iter().map(|(_, result)| result).min() else { return checks };
     match result.warning(subject) {
-        None => println!("The name matches a resource in the cluster."),
+        None => print_wrapped!("The name matches a resource in the cluster."),
         Some(warning) if *result == NameCheck::NoMatch => eprintln!("warning: {}", printable(&warning)),
-        Some(note) => println!("{}.", printable(&note)),
+        Some(note) => print_wrapped!("{}.", printable(&note)),
     }
     checks
 }
@@ -119,15 +119,15 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
     let clusters: Vec<_> = deployment.targets.iter().map(|target| target.process.config.cluster()).collect();
     let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
     match protection.until_ms {
-        _ if remove => println!("Removed the protection of {subject}."),
+        _ if remove => print_wrapped!("Removed the protection of {subject}."),
         Some(until) if until <= now_ms => {
             eprintln!(
                 "warning: the protection of {subject} ended at {} and has no effect; give a later --until",
                 timestamp(until)
             );
         }
-        Some(until) => println!("Protected {subject} and everything below it until {}.", timestamp(until)),
-        None => println!("Protected {subject} and everything below it."),
+        Some(until) => print_wrapped!("Protected {subject} and everything below it until {}.", timestamp(until)),
+        None => print_wrapped!("Protected {subject} and everything below it."),
     }
     let has_default_name = clusters.iter().any(|name| DEFAULT_TARGETS.contains(name));
     let all = if !protection.subject.contains("://") {
@@ -141,7 +141,9 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
         if is_kafka(&protection.subject) { "every Kafka broker".to_owned() } else { clusters.join(", ") + all };
     println!("Target: {target}\nStore:  {}", wiring::describe_store(&process.config)?);
     if !remove && process.config.state_dir.is_none() && process.config.nats.url.is_none() {
-        println!("This is the default store. If your workers use another, repeat the command with their --config.");
+        print_wrapped!(
+            "This is the default store. If your workers use another, repeat the command with their --config."
+        );
     }
     Ok(())
 }

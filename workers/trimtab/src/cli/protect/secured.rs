@@ -37,7 +37,7 @@ pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject
     config.system = PULSAR;
     let target = config.target();
     let print_unchecked = |cause: &str| {
-        println!(
+        print_wrapped!(
             "trimtab has not checked whether the brokers of target {target} would delete the data by their own \
              policies{cause}. `trimtab plan` checks that, and prints the commands that secure it."
         );
@@ -60,7 +60,10 @@ pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject
                 } else if unsecured.is_empty() {
                     let basis =
                         if config.pulsar.scan_calls_brokers() { "" } else { ", given the configured broker defaults" };
-                    println!("The policies of target {target} keep the data too ({}){basis}.", count(topics, "topic"));
+                    print_wrapped!(
+                        "The policies of target {target} keep the data too ({}){basis}.",
+                        count(topics, "topic")
+                    );
                 }
             }
         },

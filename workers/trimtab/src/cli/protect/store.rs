@@ -69,7 +69,7 @@ async fn export(context: &Context, deployment: &Deployment, file: &Path) -> anyh
     let exported = backup.protections.len() as u64;
     match context.json() {
         true => println!("{}", serde_json::json!({ "exported": exported })),
-        false => println!("Exported {} to {}.\nStore: {store}", count(exported, "protection"), file.display()),
+        false => print_wrapped!("Exported {} to {}.\nStore: {store}", count(exported, "protection"), file.display()),
     }
     Ok(Exit::Done)
 }
@@ -93,7 +93,10 @@ async fn import(context: &Context, deployment: &Deployment, backup: &Backup, by:
         println!("{}", serde_json::to_string(&result)?);
     } else {
         let Imported { imported, present, expired } = result;
-        println!("Imported {} ({present} already stored, {expired} expired).", count(imported as u64, "protection"));
+        print_wrapped!(
+            "Imported {} ({present} already stored, {expired} expired).",
+            count(imported as u64, "protection")
+        );
         println!("Store: {}", wiring::describe_store(&root.config)?);
     }
     Ok(if warn_if_blocked(deployment).await { Exit::Partial } else { Exit::Done })
@@ -117,9 +120,9 @@ async fn accept(context: &Context, deployment: &Deployment, by: &str) -> anyhow:
     } else {
         for (state, list) in [("No longer protected", &result.lost), ("Of another cluster", &result.of_other_clusters)]
         {
-            list.iter().for_each(|one| println!("{state}: {} (target {})", printable(&one.subject), one.target));
+            list.iter().for_each(|one| print_wrapped!("{state}: {} (target {})", printable(&one.subject), one.target));
         }
-        println!("Accepted the store. Actions resume with the protections in `trimtab protect --list`.");
+        print_wrapped!("Accepted the store. Actions resume with the protections in `trimtab protect --list`.");
         println!("Store: {}", wiring::describe_store(&root.config)?);
     }
     Ok(if warn_if_blocked(deployment).await { Exit::Partial } else { Exit::Done })

@@ -80,7 +80,7 @@ impl Change {
         } else {
             let amount = if self.bytes > 0 { format!(" {verb} {}", size(self.bytes)) } else { String::new() };
             let why = self.reason.as_ref().map(|why| format!(": {}", printable(&why.message))).unwrap_or_default();
-            println!("{:<8} {}{amount}{why}", self.status.name(), printable(&self.directory));
+            print_wrapped!("{:<8} {}{amount}{why}", self.status.name(), printable(&self.directory));
         }
         Ok(())
     }

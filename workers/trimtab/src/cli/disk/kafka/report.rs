@@ -36,11 +36,15 @@ fn print_headline(context: &Context, report: &LogDirReport, files: &BrokerFiles)
         (_, false) => format!("At least {} has expired (incomplete report)", size(expired)),
     };
     let state = if report.running { "running" } else { "not running on this host" };
-    println!("Broker {} is {state}, and uses {}. {summary}.", printable(&report.broker), size(report.allocated_bytes));
-    println!("{}", text::settings_age(report.settings_ms, report.measured_ms));
+    print_wrapped!(
+        "Broker {} is {state}, and uses {}. {summary}.",
+        printable(&report.broker),
+        size(report.allocated_bytes)
+    );
+    print_wrapped!("{}", text::settings_age(report.settings_ms, report.measured_ms));
     if let Some(properties) = files.properties.as_deref().filter(|_| expired > 0 && !report.running) {
         let dirs: String = files.log_dir.iter().map(|dir| format!(" --log-dir {}", text::quoted(dir))).collect();
-        println!(
+        print_wrapped!(
             "Next step if the disk is full: trimtab disk free --properties {}{dirs}{}",
             text::quoted(properties),
             text::store_flags(context)
@@ -113,9 +117,9 @@ fn print_details(report: &LogDirReport, top: usize) {
     }
     for note in report.details.iter().take(top) {
         let (bytes, label, names) = (size(note.allocated_bytes), note.cause.label(), text::names(&note.paths));
-        println!("  {bytes} {label}, in {names}: {}", printable(&note.message));
+        print_wrapped!("  {bytes} {label}, in {names}: {}", printable(&note.message));
     }
     if report.details.len() > top {
-        println!("  and {} more; raise --top, or use --output json", report.details.len() - top);
+        print_wrapped!("  and {} more; raise --top, or use --output json", report.details.len() - top);
     }
 }

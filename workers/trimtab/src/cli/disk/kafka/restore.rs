@@ -47,17 +47,17 @@ pub(crate) async fn restore(context: &Context, args: RestoreArgs) -> anyhow::Res
     if !context.json() {
         let directory = text::quoted(&args.directory);
         match (bytes, args.apply) {
-            (0, _) if incomplete.is_empty() => println!("The broker has all the segments in {directory}."),
-            (0, _) => println!("\nNothing was restored."),
-            (_, false) => println!("\nNothing was changed. Add --apply to restore {}.", size(bytes)),
-            (_, true) => println!(
+            (0, _) if incomplete.is_empty() => print_wrapped!("The broker has all the segments in {directory}."),
+            (0, _) => print_wrapped!("\nNothing was restored."),
+            (_, false) => print_wrapped!("\nNothing was changed. Add --apply to restore {}.", size(bytes)),
+            (_, true) => print_wrapped!(
                 "\nRestored {}. The broker deletes expired segments soon after it starts, unless their retention is \
                  raised, so the copies in {directory} stay until you delete them.",
                 size(bytes)
             ),
         }
         let log_dirs = Vec::from_iter(restore.broker().paths().iter().map(|dir| text::quoted(dir))).join(" ");
-        println!(
+        print_wrapped!(
             "{} The broker needs some to start; `trimtab recover --check {log_dirs}` warns if it is too little.",
             text::free_space(restore.broker())
         );

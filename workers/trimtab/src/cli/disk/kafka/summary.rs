@@ -33,8 +33,8 @@ impl Summary {
             report_empty_plan(context);
         } else if !context.json() {
             let freed = size(changes.iter().map(|change| change.bytes).sum());
-            println!("\n{done} done, {skipped} skipped, {failed} failed; {freed} freed");
-            println!("{}", text::free_space(broker));
+            print_wrapped!("\n{done} done, {skipped} skipped, {failed} failed; {freed} freed");
+            print_wrapped!("{}", text::free_space(broker));
             let may_start = done > 0 && removed.is_ok() && refreshed.is_ok();
             print_next_steps(context, plan, may_start, !exposed.is_empty());
         }
@@ -65,14 +65,14 @@ impl Summary {
 fn print_next_steps(context: &Context, plan: &FreePlan, may_start: bool, is_exposed: bool) {
     if let Some(archive) = plan.archive() {
         let (archive, flags) = (text::quoted(&archive), text::store_flags(context));
-        println!(
+        print_wrapped!(
             "Moved segments are in {archive}. Until the broker starts, `trimtab disk restore {archive}{flags}` can \
              bring them back."
         );
     }
     if may_start {
         let lead = if is_exposed { "First save the protected data that the warning names. Then" } else { "Next," };
-        println!(
+        print_wrapped!(
             "{lead} start the broker; `trimtab recover --properties {}` speeds that up. A replica needs room for all \
              that it has missed, so compare its size with the leader's first.",
             text::quoted(&plan.properties)
