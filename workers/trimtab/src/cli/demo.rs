@@ -37,5 +37,5 @@ async fn run_live_part(_: &std::path::Path) -> anyhow::Result<()> {
 }
 
 fn print_step(text: &str) {
-    println!("\n# {text}");
+    print_wrapped!("\n# {text}");
 }

@@ -84,7 +84,10 @@ fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
     }
     // The command itself reports an invalid configuration.
     let config = args.global.process_config().ok();
-    let is_quiet = prints_its_steps(&args.command, config.as_ref().is_some_and(|config| config.every.is_some()));
+    let is_quiet = prints_its_steps(
+        &args.command,
+        config.as_ref().is_some_and(|config| config.every.is_some() || config.follow.enabled),
+    );
     let config = config.map(|config| config.telemetry.into()).unwrap_or_default();
     match is_quiet {
         true => telemetry::start_with_log_filter(role, &config, "warn,trimtab::cli::signals=info"),
