@@ -24,7 +24,7 @@ pub(super) fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Ex
     let found = find_records(&files, &args.what)?;
     if found.records.is_empty() {
         anyhow::bail!(Usage(format!(
-            "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID, or a subject exactly as \
+            "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID, or a subject as \
              `trimtab audit list` shows it",
             args.what
         )));
