@@ -50,7 +50,7 @@ impl ByteCount {
     fn describe(self, estimated: bool, show: &dyn Fn(i64) -> String) -> String {
         let Some(bytes) = self.bytes else { return UNKNOWN.to_owned() };
         let bound = if self.complete { "" } else { "at least " };
-        let about = if estimated { "about " } else { "" };
+        let about = if estimated && self.complete { "about " } else { "" };
         format!("{bound}{about}{}", show(i64::try_from(bytes).unwrap_or(i64::MAX)))
     }
 

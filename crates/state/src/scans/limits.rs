@@ -149,6 +149,7 @@ struct Shares {
     noun: String,
     /// `None` if the total is unknown, which counts as 100 %.
     bytes: Option<f64>,
+    bytes_noun: &'static str,
 }
 
 impl Shares {
@@ -171,6 +172,7 @@ impl Shares {
             total,
             noun,
             bytes: byte_share(report.proposed.bytes, report.bytes),
+            bytes_noun: if report.target == JETSTREAM.name { "scanned bytes outside buckets" } else { "scanned bytes" },
         }
     }
 
@@ -188,7 +190,7 @@ impl Shares {
         };
         let share = above_limit(percent(self.largest()), &limit);
         let effect = if bytes >= self.resources {
-            format!("delete {share} of the scanned bytes")
+            format!("delete {share} of the {}", self.bytes_noun)
         } else {
             format!("affect {} of {} {}", self.affected, self.total, self.noun)
         };

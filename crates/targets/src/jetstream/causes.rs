@@ -41,6 +41,9 @@ impl Diagnosis<'_> {
             _ if stream.owner == StreamOwner::Trimtab => {
                 (Cause::INTERNAL, "to keep less, lower [nats.sizes] in trimtab's configuration")
             }
+            _ if self.name.starts_with("KV_tt_") => {
+                (Cause::INTERNAL, "leave it, because trimtab keeps its state there")
+            }
             _ if stream.sealed => (Cause::SEALED, "delete the whole stream when it is no longer needed"),
             StreamRetention::Unknown => (Cause::UNKNOWN, "upgrade trimtab, which does not know this retention policy"),
             StreamRetention::Interest | StreamRetention::WorkQueue => return Ok(self.divide_backlogs(layout).await),

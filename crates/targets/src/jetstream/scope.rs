@@ -34,10 +34,11 @@ impl ScopeFilter {
             ));
         }
         let stream = scope.topic.as_deref().or(scope.namespace.as_deref()).map(|text| {
-            Naming::JetStream
-                .path(text)
-                .and_then(StreamName::of_plain)
-                .ok_or_else(|| invalid(format!("invalid stream name {text:?}; expected jetstream://account/stream")))
+            Naming::JetStream.path(text).and_then(StreamName::of_plain).ok_or_else(|| {
+                invalid(format!(
+                    "invalid stream name {text:?}; expected 'jetstream://account/stream', quoted in a shell"
+                ))
+            })
         });
         Ok(ScopeFilter {
             account: scope.tenant.clone(),

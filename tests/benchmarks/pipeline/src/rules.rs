@@ -9,11 +9,12 @@ use crate::snapshot_file::{self, Due};
 use crate::{Options, measure};
 
 /// `N` is the number of the rule. Each rule but an exact one matches 10 topics; a topic's name ends in a random number.
-const FORMS: [(&str, &str); 4] = [
+const FORMS: [(&str, &str); 5] = [
     ("exact", "SHARD/events-N0-000000"),
     ("prefix", "SHARD/events-N*"),
     ("inner wildcards", "*/ns*/*-N?-*"),
     ("alternatives", "SHARD/{events,orders}-N*"),
+    ("classes", "**/events-N[0-9]-*"),
 ];
 
 pub(crate) fn run(options: &Options) -> Result<()> {

@@ -75,7 +75,9 @@ fn no_secret_reaches_output_logs_traces_plans_or_state() {
     std::fs::create_dir_all(log.parent().unwrap()).unwrap();
     let no_scheme = url.replace("nats://", "");
     let saved = check(0, &format!("plan --from {url} --nats {no_scheme} -o written/plan.json"));
-    assert_contains(&saved, &["trimtab apply"]);
+    assert_contains(&saved, &["trimtab keeps its state there"]);
+    assert_contains(&std::fs::read_to_string(home.0.path().join("written/plan.json")).unwrap(), &["--from", "--nats"]);
+    assert_contains(&check(0, &format!("plan --from {url} --nats {no_scheme}")), &["\n  trimtab plan --from"]);
 
     let mut command =
         home.command("run --apply --every 1s --config all.toml", &[VERBOSE, ("OTEL_BSP_SCHEDULE_DELAY", "100")]);

@@ -34,6 +34,8 @@ fn console_shows_the_losses_and_warnings_of_the_plan() {
         session.navigate(&console.url("/plan/approve")).await.unwrap();
         let section = session.run("return document.querySelector('#losses:has(~ form)').innerText").await.unwrap();
         assert_eq!(losses(&section.as_str().unwrap().replace('\n', " ")), losses(&planned.out));
+        let discards = session.run("return document.querySelector('[data-label=Discards]').innerText").await.unwrap();
+        assert_eq!(discards, "5");
         let page = session.text().await.unwrap();
         assert!(page.contains("ORDRES") && page.contains("$G/KEPT") && !page.contains(REVERSING), "{page}");
         session.click("button.main").await.unwrap();

@@ -19,7 +19,7 @@ fn pulsar_plan_fits_a_screen_and_leads_to_every_action() {
     assert_eq!(losses(&shown.out), losses(&planned.out));
     let plan: Value = serde_json::from_slice(&std::fs::read(shell.path("plan-2.json")).unwrap()).unwrap();
     for name in actions(&plan).into_iter().map(subject) {
-        assert!(shown.out.contains(&format!("  {name}\n")), "{name}");
+        assert!(shown.out.contains(&format!("  {}\n", name.trim_start_matches("persistent://"))), "{name}");
     }
     let listed = |filter| {
         let shown = shell.run(&format!("cat plan-2.json | trimtab show /dev/stdin --output json {filter}")).exits(0);
@@ -29,7 +29,9 @@ fn pulsar_plan_fits_a_screen_and_leads_to_every_action() {
     assert_eq!((listed("bulk/n").len(), listed("bulk/n --kind consumer").len()), (40, 0));
     assert_eq!(listed("--kind expire-then-trim").len(), plan["totals"]["verdicts"]["expire-then-trim"]);
     assert_eq!(listed("'acme/live/idle?subscription=gone'"), ["persistent://acme/live/idle"]);
-    let explained = shell.run("trimtab show plan-2.json acme/none --explain").exits(0);
+    let explained = shell
+        .run("trimtab show plan-2.json acme/none/backlog 'acme/ttl/abandoned?subscription=gone' --explain")
+        .exits(0);
     insta::assert_snapshot!("pulsar_explained", fitting(&explained.out));
 }
 

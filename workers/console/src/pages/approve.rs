@@ -1,10 +1,13 @@
 //! The summary that a user reviews before approving a plan.
 
+use std::collections::BTreeMap;
+
 use axum::extract::Query;
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 use trimtab_runtime::internal::printable;
-use trimtab_scanner::internal::view::{Block, Detail, LOSSES_TITLE};
+use trimtab_runtime::worker::Failure;
+use trimtab_scanner::internal::view::{Action, Block, Detail, LOSSES_TITLE};
 
 use super::plan::{left_out_cause, side_effects};
 use super::plan_file::file_section;
@@ -14,7 +17,7 @@ use super::storage::storage_figures;
 use super::{Caller, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag, totals};
 use crate::access::{Grade, User};
 use crate::approve::Obstacles;
-use crate::plan_index::Item;
+use crate::plan_index::{Item, PlanIndex, SelectedItems};
 use crate::planner::Review;
 use crate::{Console, HttpError};
 
@@ -34,6 +37,8 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
     let (of, selected) = (index.clone(), selection.clone());
     let losses = console.blocking(move || of.losses_of(&selected)).await?;
     let losses = losses.describe(&index.notes_of(selection), terms.system(), Detail::Brief);
+    let (of, listed) = (index.clone(), named.clone());
+    let discards = console.blocking(move || read_discards(&of, &listed, terms)).await?;
     let mut question = confirmation_text(&review, &losses, terms);
     let target = console.filter.as_ref().map(|filter| &filter.target);
     if let Some(target) = target {
@@ -83,10 +88,11 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
             }
         }
         @if !selection.ids.is_empty() { (file_section(&console, &review)) }
-        (item_table(base, "Actions", &named.acts, acts, "/plan?acts=true"))
+        (item_table(base, &discards, "Actions", &named.acts, acts, "/plan?acts=true"))
         @let marked = format!("/plan?verdict={}", Verdict::Mark.name());
-        (item_table(base, "Marked as stale, with no action in this plan", &named.marks, selection.marks, &marked))
-        (item_table(base, "Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
+        (item_table(base, &discards, "Marked as stale, with no action in this plan", &named.marks,
+            selection.marks, &marked))
+        (item_table(base, &discards, "Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
         (other_exclusions(&console, &user, &review))
         (rest_section(&console, index))
         section class="card" {
@@ -102,6 +108,20 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
         }
     };
     Ok(console.site.page(Some(&user), "/plan", "Approve this plan", None, body))
+}
+
+/// The unacknowledged data that the listed actions discard, by the number of the item.
+fn read_discards(index: &PlanIndex, listed: &SelectedItems, terms: Terms) -> Result<BTreeMap<i64, String>, Failure> {
+    let mut all = BTreeMap::new();
+    for id in listed.acts.iter().chain(&listed.marks).chain(&listed.left_out).map(|item| item.id) {
+        if let Some((_, item)) = index.item(id)?
+            && let Some(decision) = &item.decision
+        {
+            let [_, _, discards] = Action::new(&item, decision).cells(terms.system());
+            all.extend((!discards.is_empty()).then_some((id, discards)));
+        }
+    }
+    Ok(all)
 }
 
 /// The exclusions without a checkbox. Those that keep a listed action out come first.
@@ -161,13 +181,23 @@ fn and_more(shown: usize, all: u64) -> String {
 }
 
 /// A table of the largest items of a group.
-fn item_table(base: &str, title: &str, items: &[Item], all: u64, list: &str) -> Markup {
+fn item_table(
+    base: &str,
+    discards: &BTreeMap<i64, String>,
+    title: &str,
+    items: &[Item],
+    all: u64,
+    list: &str,
+) -> Markup {
     html! {
         @if !items.is_empty() {
             section class="card" {
                 h2 { (title) ": " (all) }
                 div class="scroll" { table class="stack" {
-                    thead { tr { th { "Name" } th { "Verdict" } th class="n" { "Frees" } th { "Reason" } } }
+                    thead { tr {
+                        th { "Name" } th { "Verdict" } th class="n" { "Frees" } th class="n" { "Discards" }
+                        th { "Reason" }
+                    } }
                     tbody {
                         @for item in items {
                             tr {
@@ -177,6 +207,7 @@ fn item_table(base: &str, title: &str, items: &[Item], all: u64, list: &str) -> 
                                 }
                                 td data-label="Verdict" { (tag(&item.verdict)) }
                                 td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }
+                                td class="n" data-label="Discards" { (discards.get(&item.id).map_or("none", String::as_str)) }
                                 td data-label="Reason" { (item.says) (side_effects(item.load_effects.as_deref())) }
                             }
                         }

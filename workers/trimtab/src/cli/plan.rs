@@ -73,6 +73,9 @@ async fn plan_targets(
             None => unless_stopped(&context.stop, PlanInput::connect(config, evidence_log.as_ref())).await,
         }?;
         input.now_ms = now_ms.or(input.now_ms);
+        if args.snapshot.is_some() && input.now_ms.is_none() {
+            eprintln!("note: the snapshot has no time, so ages count from the present; see --now");
+        }
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
         file.iter().try_for_each(|file| plan.save(file, config))?;
         if several { output::print_section(context, args, config, plan) } else { Ok(plan) }

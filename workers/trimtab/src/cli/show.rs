@@ -5,6 +5,7 @@ use std::io::{BufWriter, Write};
 use serde_json::json;
 use trimtab_events::PlanItem;
 use trimtab_events::internal::NameFilter;
+use trimtab_events::names::{NameError, Pattern};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_scanner::internal::view::{Action, Detail};
 use trimtab_scanner::internal::{Excess, PlanFile, ReadError, find_excess};
@@ -21,10 +22,22 @@ use crate::error::Usage;
 /// Selects the items to list.
 pub(super) struct Filter<'a> {
     names: Vec<NameFilter>,
+    /// The topics and streams of the subscribers in `names`. An expiry or a purge discards their messages too.
+    logs: Vec<NameFilter>,
     kinds: &'a [String],
 }
 
 impl Filter<'_> {
+    fn new(args: &ShowArgs) -> Result<Filter<'_>, NameError> {
+        let subscribers =
+            args.names.iter().map(|name| Pattern::parse_lenient(name)).filter(|name| name.subscription().is_some());
+        Ok(Filter {
+            names: args.names.iter().map(|name| NameFilter::parse(name)).collect::<Result<_, _>>()?,
+            logs: subscribers.map(|name| NameFilter::parse(name.path())).collect::<Result<_, _>>()?,
+            kinds: &args.kinds,
+        })
+    }
+
     pub(super) fn is_set(&self) -> bool {
         !self.names.is_empty() || !self.kinds.is_empty()
     }
@@ -34,16 +47,17 @@ impl Filter<'_> {
         let is_kind = |word: &String| {
             word == verdict || RESOURCE_KINDS.iter().any(|(known, kinds)| known == word && kinds.contains(&kind))
         };
-        (self.names.is_empty() || self.names.iter().any(|filter| names.iter().any(|name| filter.matches(name))))
+        let logs = self.logs.iter().filter(|_| matches!(kind, "topic" | "log"));
+        (self.names.is_empty()
+            || self.names.iter().chain(logs).any(|filter| names.iter().any(|name| filter.matches(name))))
             && (self.kinds.is_empty() || self.kinds.iter().any(is_kind))
     }
 
     fn select(&self, file: &PlanFile) -> impl Iterator<Item = Result<PlanItem, ReadError>> {
         file.items().filter(|item| {
             let Ok(item) = item else { return true };
-            let holder = item.holder.as_ref().map(|one| trimtab_events::subscriber_subject(&item.subject, &one.cursor));
             let owner = item.reasons.first().and_then(|reason| reason.inputs.get("owner"));
-            let names = [Some(item.subject.as_str()), holder.as_deref(), owner.map(AsRef::as_ref)];
+            let names = [Some(item.subject.as_str()), owner.map(AsRef::as_ref)];
             self.matches(&Vec::from_iter(names.into_iter().flatten()), &item.kind, item.verdict.name())
         })
     }
@@ -58,8 +72,7 @@ impl Filter<'_> {
 }
 
 pub(crate) fn show(context: &Context, args: &ShowArgs) -> anyhow::Result<Exit> {
-    let names = args.names.iter().map(|name| NameFilter::parse(name).map_err(|e| Usage(e.to_string())));
-    let filter = Filter { names: names.collect::<Result<_, _>>()?, kinds: &args.kinds };
+    let filter = Filter::new(args).map_err(|e| Usage(e.to_string()))?;
     let file = PlanFile::read(&args.plan)?;
     if let Some(plan) = FreePlan::decode(&file)? {
         return kafka::show(context, &file, &plan, &filter).map(|()| Exit::Done);
@@ -87,6 +100,9 @@ pub(crate) fn show(context: &Context, args: &ShowArgs) -> anyhow::Result<Exit> {
 
 fn print_plan(plan: &SavedPlan, filter: &Filter<'_>, excess: Option<&Excess>, explain: bool) -> anyhow::Result<()> {
     let view = plan.view(if explain { Detail::Full } else { Detail::Brief });
+    if filter.is_set() {
+        println!("The result and the losses are those of the whole plan.");
+    }
     table::print_result_and_losses(&view, excess);
     let (mut actions, mut others) = (Vec::new(), 0);
     for item in filter.select(&plan.file) {

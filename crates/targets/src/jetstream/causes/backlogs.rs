@@ -17,6 +17,9 @@ use crate::jetstream::responses::StreamLayout;
 /// The most pairs of a subject and a consumer that are compared.
 const MAX_COMPARISONS: u64 = 2_000_000;
 
+/// A client that fetches from time to time is not connected in between.
+const RECENT_MS: i64 = 60_000;
+
 /// Subtracts up to `wanted` and returns the amount.
 fn take(from: &mut u64, wanted: u64) -> u64 {
     let taken = wanted.min(*from);
@@ -64,6 +67,8 @@ impl Diagnosis<'_> {
             (Cause::BACKLOG, "check that the connected client keeps up")
         } else if self.name.starts_with("$MQTT_") {
             (Cause::MQTT_OFFLINE, "if the client is retired, connect once as it with a clean session")
+        } else if state.last_active_ms.is_some_and(|at_ms| self.stream.read_ms.saturating_sub(at_ms) < RECENT_MS) {
+            (Cause::BACKLOG, "its client was active within a minute; check that it keeps up")
         } else if self.stream.retention == StreamRetention::WorkQueue || self.stream.owner != StreamOwner::User {
             (Cause::BACKLOG, "check that a client reads this consumer")
         } else if state.inactive_threshold_ms.is_some() {

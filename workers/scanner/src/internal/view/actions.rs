@@ -20,6 +20,8 @@ pub struct Action {
     ledgers: usize,
     bytes: u64,
     has_whole_size: bool,
+    /// Its bytes count for another subscriber with the same backlog.
+    is_shared: bool,
     messages: u64,
     has_side_effects: bool,
 }
@@ -33,6 +35,7 @@ impl Action {
             ledgers: decision.ledgers.len(),
             bytes: unsigned(decision.bytes),
             has_whole_size: StorageTotals::from_reasons(&item.reasons, STORAGE).is_none_or(|all| all.logical.complete),
+            is_shared: decision.bytes == 0 && decision.consume.as_ref().is_some_and(|consume| consume.stale.len() > 1),
             messages: decision.consume.as_ref().map_or(0, |consume| unsigned(consume.messages)),
             has_side_effects: decision.reasons.iter().any(|reason| reason.rule == LOAD_EFFECTS),
         }
@@ -51,6 +54,7 @@ impl Action {
         let frees = match self.bytes {
             _ if self.verdict == Verdict::Mark => "later".to_owned(),
             _ if system.storage == Storage::UnsizedLedgers => count(self.ledgers, "ledger"),
+            _ if self.is_shared => "shared".to_owned(),
             bytes if self.has_whole_size => size(bytes),
             0 => "unknown".to_owned(),
             bytes => format!("≥ {}", size(bytes)),

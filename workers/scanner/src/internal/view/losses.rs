@@ -2,7 +2,7 @@
 
 use trimtab_events::internal::count;
 use trimtab_events::internal::load::{LOAD_EFFECTS, LoadEffects};
-use trimtab_events::{Decision, PlanNotes, Verdict};
+use trimtab_events::{Decision, PlanNotes, Verdict, subscriber_subject};
 use trimtab_runtime::internal::systems::{Profile, Storage};
 
 use super::{Block, Detail, Listing, unsigned};
@@ -20,10 +20,14 @@ struct Affected {
 impl Affected {
     fn add(&mut self, decision: &Decision) {
         let messages = decision.consume.as_ref().map_or(0, |consume| unsigned(consume.messages));
+        self.add_named(&decision.subject, messages);
+    }
+
+    fn add_named(&mut self, subject: &str, messages: u64) {
         self.resources += 1;
         self.messages = self.messages.saturating_add(messages);
         if self.largest.as_ref().is_none_or(|(most, _)| messages > *most) {
-            self.largest = Some((messages, decision.subject.clone()));
+            self.largest = Some((messages, subject.to_owned()));
         }
     }
 
@@ -61,7 +65,11 @@ impl Losses {
             Verdict::Consume => self.moved.add(decision),
             Verdict::DeleteSubscription => self.deleted.add(decision),
             Verdict::Purge => self.purged.add(decision),
-            Verdict::ExpireThenTrim => self.expired.add(decision),
+            Verdict::ExpireThenTrim => {
+                for expiry in &decision.expire {
+                    self.expired.add_named(&subscriber_subject(&decision.subject, &expiry.subscription), 0);
+                }
+            }
             Verdict::Mark => self.marked.add(decision),
             Verdict::Trim => self.trimmed_topics += 1,
             Verdict::DeleteOrphan => self.orphans += 1,
@@ -114,9 +122,7 @@ impl Losses {
                 .name(&format!("deleted {subscriber}"))
                 .map(|name| format!("Up to {}, and all newer ones, of {name}", backlog(deleted))),
             purged.name(system.log).map(|name| format!("Up to {} of {name}", count(purged.messages, "message"))),
-            expired
-                .name(system.log)
-                .map(|name| format!("Unacknowledged messages past their TTL (not counted) of {name}")),
+            expired.name(subscriber).map(|name| format!("All unacknowledged messages past the TTL, of {name}")),
             marked.name(&format!("marked {subscriber}")).map(|name| {
                 let backlog = backlog(marked);
                 format!("Not yet, but after the grace period: up to {backlog}, plus {last}any newer ones, of {name}")

@@ -75,6 +75,7 @@ fn is_interactive() -> bool {
 }
 
 async fn ask() -> anyhow::Result<bool> {
+    print_wrapped!("Each action is checked again, and skipped if its resource is protected by now.");
     print!("Execute this plan although it exceeds a safety limit? Type yes: ");
     std::io::stdout().flush().context("cannot ask for the approval")?;
     let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().transpose()).await?;

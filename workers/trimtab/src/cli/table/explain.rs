@@ -55,6 +55,12 @@ pub(crate) fn print_explanation(item: &PlanItem, now_ms: i64, system: &Profile) 
         let script = Advice::of(std::slice::from_ref(reason)).map(|advice| advice.script());
         script.iter().flatten().for_each(|line| println!("    {}", printable(line)));
     }
+    for expiry in item.decision.iter().flat_map(|decision| &decision.expire) {
+        print_point(format!(
+            "discards: the unacknowledged messages of subscription {:?} past the TTL",
+            expiry.subscription
+        ));
+    }
     if let Some(next_step) = trimtab_policy::next_step(&item.subject, &item.reasons) {
         print_point(format!("next step: {next_step}"));
     }

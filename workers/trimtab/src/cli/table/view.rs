@@ -1,5 +1,6 @@
 //! Lays out the view of a plan for a terminal.
 
+use trimtab_events::names::Naming;
 use trimtab_events::{Accounting, SurveyReport};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_scanner::internal::Excess;
@@ -26,7 +27,7 @@ pub(crate) fn print_result_and_losses(view: &PlanView<'_>, excess: Option<&Exces
     print_unsecured(&view.items.unsecured);
 }
 
-/// Prints one line for each action. The name comes last and stays whole, so that it can be copied.
+/// Prints one line for each action. A long name loses its scheme or gets its own line, but can still be copied.
 pub(crate) fn print_actions(title: &str, actions: &[Action], system: &Profile) {
     if actions.is_empty() {
         return;
@@ -40,13 +41,16 @@ pub(crate) fn print_actions(title: &str, actions: &[Action], system: &Profile) {
     }
     println!("\n{title}:");
     let ([first, second, third], width) = (widths, Width::of_stdout());
+    let room =
+        Width(width.0.saturating_sub(widths.iter().filter(|cell| **cell > 0).map(|cell| cell + 2).sum::<usize>() + 2));
+    let keeps_scheme = actions.iter().all(|action| room.fits(&printable(&action.subject)));
     for ([verdict, frees, discards], name) in [(Action::HEADER.map(str::to_owned), "NAME")].into_iter().chain(rows()) {
         let discards = if third > 0 { format!("  {discards:>third$}") } else { String::new() };
-        let (figures, name) = (format!("  {verdict:<first$}  {frees:>second$}{discards}"), printable(name));
-        // Without its padding, a line with a long name may still fit.
-        let line = format!("{figures}  {name}");
-        let short = format!("  {}  {name}", Vec::from_iter(figures.split_whitespace()).join(" "));
-        println!("{}", if width.fits(&line) { line } else { short });
+        let figures = format!("  {verdict:<first$}  {frees:>second$}{discards}");
+        match printable(if keeps_scheme { name } else { Naming::split(name).1 }) {
+            name if room.fits(&name) => println!("{figures}  {name}"),
+            name => println!("{}\n    {name}", figures.trim_end()),
+        }
     }
 }
 
