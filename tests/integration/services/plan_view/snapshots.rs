@@ -10,11 +10,11 @@ const PULSAR: &str = "trimtab plan --snapshot data/pulsar/metadata-small.jsonl.g
 #[test]
 fn pulsar_plan_fits_a_screen_and_leads_to_every_action() {
     let shell = Shell::new();
+    std::fs::write(shell.path("plan.json"), "another plan").unwrap();
     let planned = shell.run(&format!("{PULSAR} --topic-policies data/pulsar/topic-policies.json")).exits(0);
     insta::assert_snapshot!("pulsar", fitting(&planned.out));
     assert!(planned.out.lines().count() <= 40);
 
-    std::fs::write(shell.path("plan.json"), "another plan").unwrap();
     let shown = shell.paste(&shell.paste(&planned).exits(0)).exits(0);
     assert_eq!(losses(&shown.out), losses(&planned.out));
     let plan: Value = serde_json::from_slice(&std::fs::read(shell.path("plan-2.json")).unwrap()).unwrap();

@@ -36,7 +36,7 @@ fn actions_wait_for_enough_writable_bookies() {
     cluster.seed_namespace("shop/orders", persistence(3));
     cluster.put("/ledgers/available/readonly", b"");
     cluster.put("/ledgers/cookies/a", b"");
-    assert_eq!(cli.plan(&[])["annotations"], Value::Null, "no registration is unknown");
+    assert_eq!(cli.plan(&[])["annotations"]["bookies"], Value::Null, "no registration is unknown");
 
     register(&cluster, &["a", "b", "readonly/c", "readonly/d"]);
     let plan = cli.plan(&[]);

@@ -32,8 +32,8 @@ fn ledgers_with_both_copies_free_bookies_and_tiered_storage() {
     assert_eq!(figures(&plan), [LENGTH, ON_BOOKIES, LENGTH]);
     assert_eq!(plan["storage"]["bookie_estimated"], true);
     assert_eq!(plan["totals"]["proposed"], json!({ "acts": 1, "ledgers": 4, "bytes": LENGTH }));
-    let line = "logical 40.3 KiB, bookies about 41.9 KiB (40.3 KiB before replication), tiered storage 40.3 KiB";
-    assert!(text.contains(line) && text.contains("write quorum") && text.contains("`trimtab disk`"), "{text}");
+    let line = "That is about 41.9 KiB on bookies after compaction, and 40.3 KiB offloaded.";
+    assert!(text.contains(line), "{text}");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn ledgers_that_are_only_in_tiered_storage_free_nothing_on_bookies() {
     let (plan, text) = plan("tiered-only");
     assert_eq!(figures(&plan), [LENGTH, 0, LENGTH]);
     assert_eq!(plan["totals"]["proposed"]["bytes"], LENGTH);
-    assert!(text.contains("bookies 0 B, tiered storage 40.3 KiB") && !text.contains("write quorum"), "{text}");
+    assert!(text.contains("That is 0 B on bookies after compaction, and 40.3 KiB offloaded."), "{text}");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn due_bookie_copies_free_only_bookies_and_do_not_count_towards_the_limits() {
     let (plan, text) = plan("bookie-copy-due");
     assert_eq!(figures(&plan), [0, ON_BOOKIES, 0]);
     assert_eq!(plan["totals"]["proposed"], json!({ "acts": 1, "ledgers": 0, "bytes": 0 }));
-    assert!(text.contains("logical 0 B, bookies about 41.9 KiB"), "{text}");
+    assert!(text.contains("about 41.9 KiB on bookies") && !text.contains("past retention that"), "{text}");
 }
 
 #[test]
@@ -65,5 +65,5 @@ fn hedwig_totals_are_unknown() {
     assert_eq!([&plan["storage"]["logical"], &plan["storage"]["bookie"]], [&unknown; 2]);
     assert_eq!(plan["storage"]["tiered"], json!({ "bytes": 0, "complete": true }));
     let text = run(state.path(), &args).out;
-    assert!(text.contains("logical unknown, bookies unknown") && text.contains("`trimtab disk`"), "{text}");
+    assert!(text.contains("ledgers (size unknown)") && !text.contains(" 0 B"), "{text}");
 }

@@ -129,7 +129,8 @@ async fn every_byte_has_a_cause_and_the_next_steps_work() {
     assert_eq!(["unknown", "mqtt-offline"].map(|code| checked_causes(&denied)[code]["messages"].clone()), [6, 7]);
 
     for reason in full["items"].as_array().unwrap().iter().flat_map(|item| item["reasons"].as_array().unwrap()) {
-        if let Some(line) = reason["says"].as_str().unwrap().split('`').nth(1) {
+        if let Some(line) = reason["says"].as_str().unwrap().split('`').nth(1).filter(|line| line.starts_with("nats "))
+        {
             // The removal asks for confirmation on a terminal.
             shell(&fixture, &line.replace(" rmm ", " rmm -f "));
         }

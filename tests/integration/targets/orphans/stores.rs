@@ -106,7 +106,8 @@ fn separate_configuration_needs_no_declaration(fixture: &Fixture<'_>) {
     assert!(!applied.err.contains("without-orphans"), "a correct protection is called misspelled: {applied:?}");
     assert_eq!(fixture.ledgers(), "L0005");
     // Each ledger has one entry of 1 byte with an HMAC digest, on one bookie.
-    let freed = "logical 2 B, bookies 114 B (2 B before replication), tiered storage none";
+    let freed = "Storage freed: 114 B on bookies";
+    assert_eq!(applied.out.matches("bookies drop its data").count(), 1, "{applied:?}");
     assert!(applied.out.contains(freed) && applied.out.contains("`trimtab disk`"), "{applied:?}");
     let storage = serde_json::from_slice::<Value>(&std::fs::read(plan).unwrap()).unwrap()["storage"].take();
     assert!(storage["bookie"]["bytes"] == 114 && storage["bookie_estimated"] == false, "{storage}");

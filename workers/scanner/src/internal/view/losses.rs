@@ -51,6 +51,7 @@ pub struct Losses {
     expired: Affected,
     marked: Affected,
     trimmed_topics: u64,
+    offloaded_topics: u64,
     orphans: u64,
     side_effects: Listing,
     topics_at_risk: u64,
@@ -71,6 +72,9 @@ impl Losses {
                 }
             }
             Verdict::Mark => self.marked.add(decision),
+            Verdict::Trim if decision.ledgers.is_empty() && !decision.offloaded_copies.is_empty() => {
+                self.offloaded_topics += 1
+            }
             Verdict::Trim => self.trimmed_topics += 1,
             Verdict::DeleteOrphan => self.orphans += 1,
             Verdict::StartClock => {}
@@ -134,6 +138,9 @@ impl Losses {
                     count(self.trimmed_topics, system.log)
                 )
             }),
+            (self.offloaded_topics > 0).then(|| {
+                format!("The bookie copies of offloaded ledgers, in {}.", count(self.offloaded_topics, system.log))
+            }),
             (self.orphans > 0).then(|| format!("The data of {}.", count(self.orphans, "unreferenced ledger"))),
         ];
         lines.into_iter().flatten()
@@ -141,7 +148,7 @@ impl Losses {
 
     fn undo(&self, system: &Profile) -> Option<String> {
         let subscribers = self.moved.resources + self.deleted.resources;
-        let others = self.purged.resources + self.expired.resources + self.trimmed_topics;
+        let others = self.purged.resources + self.expired.resources + self.trimmed_topics + self.offloaded_topics;
         let text = if self.orphans > 0 {
             "`trimtab undo` restores a ledger only until the bookies' next garbage collection, which can be immediate."
         } else if subscribers > 0 && system.storage == Storage::Messages {

@@ -13,6 +13,7 @@ impl PlanView<'_> {
     /// The result and everything that qualifies it, as sentences.
     pub fn result(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
+        lines.extend(WaitingActions::of(self.notes).map(|waiting| waiting.to_string()));
         if let Some(totals) = self.notes.storage.filter(|totals| !totals.is_zero() && self.system.has_sizes()) {
             lines.push(format!("That is {}.", describe_storage(&totals)));
             if self.detail == Detail::Full {
@@ -20,7 +21,6 @@ impl PlanView<'_> {
             }
         }
         lines.extend(self.notes.accounting.iter().flat_map(|all| &all.orphans).map(|all| all.describe(show_bytes)));
-        lines.extend(WaitingActions::of(self.notes).map(|waiting| waiting.to_string()));
         lines
     }
 

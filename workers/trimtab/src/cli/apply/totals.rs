@@ -1,5 +1,7 @@
 //! Prints the outcome of each action and their totals.
 
+use std::collections::BTreeSet;
+
 use trimtab_events::internal::bookies::is_broker_refusal;
 use trimtab_events::internal::{count, show_freed};
 use trimtab_events::{Decision, Outcome, Status, StorageTotals, show_ledgers};
@@ -13,6 +15,9 @@ use crate::cli::text::strip_code;
 use crate::cli::{Exit, table};
 use crate::config::show_bytes;
 use crate::terminal::layout::Width;
+
+/// Bounds the memory for notes that all differ.
+const MAX_NOTES: usize = 100;
 
 /// The totals of the outcomes so far.
 #[derive(Default)]
@@ -29,6 +34,8 @@ pub(super) struct Totals {
     ledgers: u64,
     bytes: i64,
     storage: StorageTotals,
+    /// The notes of successful actions that were printed, without their ids.
+    notes: BTreeSet<String>,
     /// Why the target is stopped.
     stop: Option<String>,
 }
@@ -74,6 +81,9 @@ impl Totals {
         let mut has_refusal = false;
         why.retain(|message| !is_broker_refusal(message) || !std::mem::replace(&mut has_refusal, true));
         why.dedup_by(|next, previous| previous.ends_with(*next));
+        if outcome.status == Status::Done {
+            why.retain(|note| self.is_new(note.replace(&outcome.decision.to_string(), "")));
+        }
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
@@ -85,6 +95,10 @@ impl Totals {
         };
         let text = format!("{}{freed}{}{}", outcome.subject, if why.is_empty() { "" } else { ": " }, why.join("; "));
         println!("{}", Width::of_stdout().wrap(&format!("{:<8} ", outcome.status.name()), &table::printable(&text)));
+    }
+
+    fn is_new(&mut self, note: String) -> bool {
+        if self.notes.len() < MAX_NOTES { self.notes.insert(note) } else { !self.notes.contains(&note) }
     }
 
     /// Prints the totals and returns the exit code. Without `has_all_outcomes`, actions were in flight at the end.
