@@ -207,7 +207,9 @@ fn item_table(
                                 }
                                 td data-label="Verdict" { (tag(&item.verdict)) }
                                 td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }
-                                td class="n" data-label="Discards" { (discards.get(&item.id).map_or("none", String::as_str)) }
+                                td class="n" data-label="Discards" {
+                                    (discards.get(&item.id).map_or("none", String::as_str))
+                                }
                                 td data-label="Reason" { (item.says) (side_effects(item.load_effects.as_deref())) }
                             }
                         }

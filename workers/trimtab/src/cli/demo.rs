@@ -26,7 +26,7 @@ async fn run_live_part(directory: &std::path::Path) -> anyhow::Result<()> {
     if std::env::split_paths(&path).any(|directory| directory.join("nats-server").is_file()) {
         return jetstream::run(directory).await;
     }
-    print_step("Part 2 skipped: it frees storage on a temporary nats-server, and nats-server is not on PATH.");
+    print_step("Part 2, a real cleanup, is skipped: nats-server is not on PATH.");
     Ok(())
 }
 
