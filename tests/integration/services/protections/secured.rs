@@ -54,7 +54,7 @@ fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
     }
     assert!(console.get("/plan/approve").body.contains("2 actions can make a broker remove more"));
     console.exclude_first_action();
-    assert!(console.get("/plan/approve").body.contains("1 action can make a broker remove more"));
+    assert!(console.get("/plan/approve").body.contains("A side effect on persistent://acme/quota/"));
     console.stop();
 
     let forever = json!({ "retentionTimeInMinutes": -1, "retentionSizeInMB": -1 });

@@ -94,6 +94,7 @@ fn named_command_executes_only_the_selection() {
         let pages = Pages::start(&setup, base, args);
         let (list, whole) = (pages.get("/plan"), pages.get("/plan/approve"));
         assert!(file_of(&whole).exists() && whole.contains("asks for an approval"), "{whole}");
+        assert!(base.is_empty() || pages.served.get("/").1.contains("The plan exceeds a safety limit"));
         // The plan is replaced while the list is open. A second tab then saves the list unchanged.
         pages.refresh();
         pages.save(&list, &[excluded]);

@@ -92,7 +92,9 @@ impl Losses {
     /// The discarded data, the side effects, and what can be undone.
     pub fn describe(&self, notes: &PlanNotes, system: &Profile, detail: Detail) -> Vec<Block> {
         let mut blocks = Vec::from_iter(self.discarded(system).map(Block::Point));
-        if self.side_effects.count > 0 {
+        if let [only] = self.side_effects.lines.as_slice() {
+            blocks.push(Block::Point(format!("A side effect on {only}")));
+        } else if self.side_effects.count > 0 {
             let limit = detail.limit(2);
             let actions = count(self.side_effects.count, "action");
             let mut text = format!("{actions} can make a broker remove more by its own policies");
