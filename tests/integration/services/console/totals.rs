@@ -22,7 +22,7 @@ async fn totals_equal_the_command_line_and_follow_the_selection() {
     let on_bookies = plan["storage"]["bookie"]["bytes"].as_i64().unwrap();
     let overview = fixture.get("/").await.body;
     let scanned = format!("{} (one replica)", show_bytes(plan["scanned_bytes"].as_i64().unwrap()));
-    for text in [&scanned, &format!("about {}", show_bytes(on_bookies)), "<code>trimtab disk</code>"] {
+    for text in [&scanned, &format!("at least {}", show_bytes(on_bookies)), "<code>trimtab disk</code>"] {
         assert!(overview.contains(text), "{text}: {overview}");
     }
 
@@ -37,7 +37,7 @@ async fn totals_equal_the_command_line_and_follow_the_selection() {
     assert_eq!(changed["storage"], plan["storage"]);
     assert_eq!(changed["selected_storage"]["bookie"]["bytes"], rest);
     let approval = fixture.get("/plan/approve").await.body;
-    assert!(approval.contains(&format!("about {}", show_bytes(rest))), "{approval}");
+    assert!(approval.contains(&format!("at least {}", show_bytes(rest))), "{approval}");
 
     fields.push(("ticked", &largest));
     fixture.post("/plan/choose", &fields).await;
