@@ -82,6 +82,9 @@ impl Scanner {
         if let (Candidate::Ledger(topic), [decision]) = (&candidate, decisions) {
             if let Some(Reason { says: why, .. }) = decision.reasons.iter().find(|reason| reason.rule == UNKNOWN) {
                 warn!(subject = topic.subject, why, "keeping a topic because some of its metadata is unknown");
+                if let Some(due) = &mut scan.due {
+                    due.record_late_needs(topic, policy, context, scan.report.started_ms);
+                }
             }
             if scan.due.as_mut().is_some_and(|due| due.record_topic(topic, decision, policy, context)) {
                 return Ok(false);

@@ -11,7 +11,7 @@ use tracing::warn;
 use trimtab_bus::internal::signed;
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Decision, LedgerCandidate, Scope, key_of};
-use trimtab_policy::{Context, Policy};
+use trimtab_policy::{Context, Policy, needs};
 use trimtab_state::internal::{Listing, put, put_if};
 use trimtab_target_api::Class;
 use uuid::Uuid;
@@ -331,6 +331,20 @@ impl DueRecorder {
         false
     }
 
+    /// Schedules a rescan if the topic has aged since `started_ms`, and now needs metadata that the scan did not read.
+    pub(crate) fn record_late_needs(
+        &mut self,
+        topic: &LedgerCandidate,
+        policy: &Policy,
+        context: &Context<'_>,
+        started_ms: i64,
+    ) {
+        let Some(name) = name_of(&self.recorded.shard, &topic.subject) else { return };
+        if needs(topic, policy, context) != needs(topic, policy, &Context { now_ms: started_ms, ..*context }) {
+            self.recorded.add_due_time(context.now_ms + 1, name.to_owned(), &mut self.listed_bytes);
+        }
+    }
+
     /// Saves the results. Call it only after the shard was read to its end.
     pub(crate) async fn finish(self) -> Result<(), Failure> {
         let DueRecorder { index, part, recorded, follows, .. } = self;
@@ -431,6 +445,20 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = SqliteStore::open(directory.path().join("state.db")).unwrap();
         (directory, DueIndex::new(Arc::new(store), "pulsar"))
+    }
+
+    #[tokio::test]
+    async fn topic_that_becomes_due_during_its_scan_is_rescanned_once() {
+        let ((_directory, index), policy) = (index(), Policy::new(PolicyConfig::default(), "test").unwrap());
+        let context = Context { scan: ScanRef { id: Uuid::nil(), fence: 1 }, target: "pulsar", now_ms: NOW };
+        let last = LastLedger::Unknown { why: trimtab_events::NOT_READ.into() };
+        let unread = LedgerCandidate { last, ..topic("a", HOUR + 100) };
+        for (started_ms, expected) in [(NOW - 50, None), (NOW - 200, Some(NOW + 1))] {
+            let mut recorder = index.begin(SHARD, Uuid::nil(), &scope(&[]), true, NOW + HOUR).await.unwrap().unwrap();
+            recorder.record_late_needs(&unread, &policy, &context, started_ms);
+            recorder.finish().await.unwrap();
+            assert_eq!(index.read(SHARD).await.unwrap().0.first_ms(), expected);
+        }
     }
 
     fn scope(names: &[&str]) -> Scope {
