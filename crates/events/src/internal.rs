@@ -9,6 +9,7 @@ pub mod large_deletion;
 pub mod load;
 pub mod orphan_sizes;
 pub mod record;
+pub mod shared_backlog;
 pub mod shares;
 pub mod units;
 pub mod v1;
@@ -22,6 +23,8 @@ pub use crate::disk::condition::{BookieCondition, BookieMode, FullDirectory, Sus
 pub use crate::disk::volume::{JournalSavings, Volume};
 pub use crate::names::escapes::{changes_layout, unescape};
 pub use crate::names::filter::NameFilter;
+pub use crate::names::pattern::parse_printed;
+pub use crate::names::set::matching_subscriptions;
 use crate::{
     Body, Decision, Event, Invalid, LedgerCandidate, Outcome, PlanDocument, PlanItem, PublishedDiskReport, Reason,
     STORAGE, Status, StorageTotals, SubscriberCandidate, TopicState, Verdict,

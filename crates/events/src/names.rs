@@ -5,8 +5,8 @@
 
 pub(crate) mod escapes;
 pub(crate) mod filter;
-mod pattern;
-mod set;
+pub(crate) mod pattern;
+pub(crate) mod set;
 
 pub use pattern::{NameError, Pattern};
 pub use set::PatternSet;

@@ -1,6 +1,8 @@
 //! Validates rules and compiles their globs.
 
-use trimtab_events::internal::glob::{GlobIndex, Matcher, check_size};
+use std::collections::HashMap;
+
+use trimtab_events::internal::glob::{GlobIndex, Matcher, SubscriptionIndex, check_size};
 
 use crate::config::{PolicyError, Rule};
 
@@ -71,6 +73,47 @@ impl CompiledRule {
         let globs = |texts| Globs::new(texts).map_err(|e| PolicyError(format!("rule {}: {e}", rule.name)));
         let (topics, subscriptions) = (globs(topics)?, globs(&rule.subscriptions)?);
         Ok(CompiledRule { topics, subscriptions, rule })
+    }
+}
+
+/// The rules, by each distinct `match` glob.
+#[derive(Debug)]
+pub(crate) struct RuleIndex {
+    pub(crate) globs: GlobIndex,
+    /// The rules of each glob.
+    pub(crate) groups: Vec<SubscriptionIndex>,
+}
+
+impl RuleIndex {
+    pub(crate) fn new(rules: &[CompiledRule]) -> RuleIndex {
+        let (mut known, mut globs, mut groups) = (HashMap::new(), Vec::new(), Vec::new());
+        for (at, CompiledRule { rule, topics, .. }) in rules.iter().enumerate() {
+            for glob in &topics.0 {
+                let group = *known.entry(glob.text()).or_insert_with(|| {
+                    globs.push((glob.clone(), groups.len()));
+                    groups.push(SubscriptionIndex::default());
+                    groups.len() - 1
+                });
+                rule.subscriptions.iter().for_each(|name| groups[group].add(Some(name), at));
+                if rule.subscriptions.is_empty() {
+                    groups[group].add(None, at);
+                }
+            }
+        }
+        RuleIndex { globs: globs.into_iter().collect(), groups }
+    }
+
+    /// In order, at least the rules of these globs that apply to a subscription, or to the topic for `None`.
+    pub(crate) fn rules_of<'a>(
+        &self,
+        globs: impl Iterator<Item = &'a (Matcher, usize)>,
+        subscription: Option<&str>,
+    ) -> Vec<usize> {
+        let mut found = Vec::new();
+        globs.for_each(|(_, group)| self.groups[*group].collect(subscription.as_slice(), &mut found));
+        found.sort_unstable();
+        found.dedup();
+        found
     }
 }
 

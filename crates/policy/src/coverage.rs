@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use trimtab_events::internal::matching_subscriptions;
 use trimtab_events::names::{Naming, Pattern, PatternSet, partitioned_topic_of};
 use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
 
@@ -41,19 +42,17 @@ pub struct Coverage {
     listed: Vec<u64>,
 }
 
-/// Whether a candidate has, or may have, a subscription that the pattern covers.
-fn has_subscription(candidate: &Candidate, pattern: &Pattern) -> bool {
-    let covers = |name: &str| pattern.covers_subscription(Some(name));
-    pattern.subscription().is_none()
-        || match candidate {
-            Candidate::Ledger(topic) => match &topic.cursors {
-                Evidence::Present(cursors) => cursors.iter().any(|cursor| covers(&cursor.name)),
-                Evidence::Absent => false,
-                Evidence::Unknown(_) => true,
-            },
-            Candidate::Subscriber(log) => log.subscribers.iter().any(|subscriber| covers(&subscriber.name)),
-            Candidate::Orphan(ledger) => ledger.owner().and_then(|owner| owner.cursor.as_deref()).is_some_and(covers),
-        }
+/// The names of a candidate's subscriptions. `None` if it may have any.
+fn subscriptions_of(candidate: &Candidate) -> Option<Vec<&str>> {
+    Some(match candidate {
+        Candidate::Ledger(topic) => match &topic.cursors {
+            Evidence::Present(cursors) => cursors.iter().map(|cursor| cursor.name.as_str()).collect(),
+            Evidence::Absent => Vec::new(),
+            Evidence::Unknown(_) => return None,
+        },
+        Candidate::Subscriber(log) => log.subscribers.iter().map(|subscriber| subscriber.name.as_str()).collect(),
+        Candidate::Orphan(ledger) => Vec::from_iter(ledger.owner().and_then(|owner| owner.cursor.as_deref())),
+    })
 }
 
 impl Coverage {
@@ -63,13 +62,14 @@ impl Coverage {
             Candidate::Orphan(ledger) => ledger.owner().map(|owner| owner.topic.as_str()),
             _ => None,
         };
+        let names = subscriptions_of(candidate);
         for subject in owner.into_iter().chain([candidate.subject()]) {
             self.sample.get_or_insert_with(|| subject.to_owned());
             self.record_listed(subject, policy);
-            self.record_set(&policy.protect, subject, candidate, policy);
-            self.record_set(&policy.exclusions, subject, candidate, policy);
-            self.record_set(&policy.stored.0, subject, candidate, policy);
-            for (pattern, _) in self.record_set(&policy.rule_patterns, subject, candidate, policy) {
+            self.record_set(&policy.protect, subject, names.as_deref(), policy);
+            self.record_set(&policy.exclusions, subject, names.as_deref(), policy);
+            self.record_set(&policy.stored.0, subject, names.as_deref(), policy);
+            for (pattern, _) in self.record_set(&policy.rule_patterns, subject, names.as_deref(), policy) {
                 if !self.has(Match::Selected, pattern)
                     && policy.matching_globs(subject, true).any(|(glob, _)| glob.text() == pattern.text())
                 {
@@ -111,11 +111,13 @@ impl Coverage {
         &mut self,
         set: &'a PatternSet<T>,
         subject: &str,
-        candidate: &Candidate,
+        subscriptions: Option<&[&str]>,
         policy: &Policy,
     ) -> Vec<&'a (Pattern, T)> {
-        let mut found = set.matching(subject, &policy.aliases);
-        found.retain(|(pattern, _)| has_subscription(candidate, pattern));
+        let found = match subscriptions {
+            Some(names) => matching_subscriptions(set, subject, &policy.aliases, names),
+            None => set.matching(subject, &policy.aliases),
+        };
         self.matched.extend(found.iter().map(|(pattern, _)| key(Match::Covered, pattern)));
         found
     }

@@ -32,9 +32,10 @@ impl Policy {
     /// A warning for each rule that an earlier rule hides completely.
     pub(crate) fn shadowed_rules(&self) -> Vec<String> {
         let warning = |(at, CompiledRule { rule, .. }): (usize, &CompiledRule)| {
-            // A rule that hides this one contains its first glob.
-            let candidates = self.rule_globs.candidates(rule.topics.first().map_or("", String::as_str));
-            let mut above = candidates.map_while(|(_, other)| self.rules[..at].get(*other));
+            // A rule that hides this one contains its first glob and its first subscription.
+            let globs = self.rule_index.globs.candidates(rule.topics.first().map_or("", String::as_str));
+            let candidates = self.rule_index.rules_of(globs, rule.subscriptions.first().map(String::as_str));
+            let mut above = candidates.into_iter().map_while(|other| self.rules[..at].get(other));
             let (name, earlier) = (rule.short_name(), above.find(|one| shadows(one, rule))?.rule.short_name());
             Some(format!("rule {name} is unreachable: rule {earlier} always matches first; move rule {name} above it"))
         };

@@ -7,10 +7,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use trimtab_events::internal::glob::{GlobIndex, Matcher};
+use trimtab_events::internal::matching_subscriptions;
 use trimtab_events::names::{Alias, Pattern, PatternSet};
 use trimtab_events::{Decision, LedgerCandidate, Partition, Seen, Verdict, decision_id};
 
-use crate::compiled::{CompiledRule, Globs, names_of};
+use crate::compiled::{CompiledRule, RuleIndex, names_of};
 use crate::config::{AgeRule, OrphanRules, PolicyConfig, PolicyError, Rule};
 use crate::consent::LoadSettings;
 use crate::context::Context;
@@ -22,10 +23,11 @@ pub struct Policy {
     config: Arc<PolicyConfig>,
     pub(crate) hash: String,
     pub(crate) rules: Arc<[CompiledRule]>,
-    /// The `match` globs of all rules.
-    pub(crate) rule_globs: Arc<GlobIndex>,
+    pub(crate) rule_index: Arc<RuleIndex>,
     /// The patterns of all rules, with the index of their rule.
     pub(crate) rule_patterns: Arc<PatternSet<usize>>,
+    /// Those of the rules with `protect`.
+    pub(crate) rule_holds: Arc<PatternSet<usize>>,
     /// The top-level `protect` list.
     pub(crate) protect: Arc<PatternSet<()>>,
     pub(crate) exclusions: Arc<PatternSet<()>>,
@@ -59,8 +61,10 @@ impl Policy {
         for (at, compiled) in rules.iter().enumerate() {
             patterns.extend(compiled.rule.patterns()?.into_iter().map(|pattern| (pattern, at)));
         }
+        let holds = patterns.iter().filter(|(_, at)| rules[*at].rule.protect.is_some()).cloned().collect();
         Ok(Policy {
-            rule_globs: Arc::new(Globs::index(rules.iter().map(|rule| &rule.topics))),
+            rule_index: Arc::new(RuleIndex::new(&rules)),
+            rule_holds: index("rules", holds)?,
             rules,
             rule_patterns: index("rules", patterns)?,
             protect: parse_list("protect", &config.protect)?,
@@ -100,14 +104,14 @@ impl Policy {
         &self.hash
     }
 
-    /// The globs that match the full path, in order, with the index of their rule.
+    /// The globs that match the full path, with their group in the [`RuleIndex`].
     pub(crate) fn matching_globs(&self, subject: &str, partition: bool) -> impl Iterator<Item = &(Matcher, usize)> {
         let (name, base) = names_of(subject, partition);
-        let candidates = self.rule_globs.candidates(name);
+        let candidates = self.rule_index.globs.candidates(name);
         candidates.filter(move |(glob, _)| glob.is_match(name) || (base != name && glob.is_match(base)))
     }
 
-    /// The indexes of the rules whose globs match the full path, once for each such glob.
+    /// The indexes of the rules whose globs match the full path, in order.
     pub(crate) fn select(
         &self,
         target: &str,
@@ -115,7 +119,7 @@ impl Policy {
         partition: bool,
         subscription: Option<&str>,
     ) -> impl Iterator<Item = usize> {
-        self.matching_globs(subject, partition).map(|(_, at)| *at).filter(move |at| {
+        self.rule_index.rules_of(self.matching_globs(subject, partition), subscription).into_iter().filter(move |at| {
             let globs = &self.rules[*at].subscriptions;
             (globs.is_empty() || subscription.is_some_and(|name| globs.find(name).is_some()))
                 && self.rules[*at].rule.is_for(target)
@@ -143,8 +147,9 @@ impl Policy {
         // An expired protection must not hide the limits of the rules after it.
         let last = selected.find(|at| self.rules[*at].rule.protect.is_none()).unwrap_or(usize::MAX);
         let mut effective = first.map(|at| Cow::Borrowed(&self.rules[at].rule));
-        for (at, pattern, rule) in self.covering(target, subject) {
-            if at <= last && Some(at) != first && pattern.covers_subscription(subscription) {
+        for &(_, at) in matching_subscriptions(&self.rule_patterns, subject, &self.aliases, subscription.as_slice()) {
+            let rule = &self.rules[at].rule;
+            if at <= last && Some(at) != first && rule.is_for(target) {
                 effective.get_or_insert_default().to_mut().tighten(rule);
             }
         }
@@ -189,8 +194,8 @@ impl Policy {
 
     /// Whether any rule sets `stale_after` for the subscribers of a topic.
     pub fn judges_subscribers(&self, target: &str, log: &str, partition: bool) -> bool {
-        let mut rules = self.matching_globs(log, partition).map(|(_, at)| &self.rules[*at].rule);
-        rules.any(|rule| rule.stale_after_s.is_some() && rule.is_for(target))
+        let rules = self.matching_globs(log, partition).flat_map(|(_, group)| self.rule_index.groups[*group].all());
+        rules.map(|at| &self.rules[at].rule).any(|rule| rule.stale_after_s.is_some() && rule.is_for(target))
     }
 
     /// A decision that has no effects or reasons yet.

@@ -75,8 +75,10 @@ impl Policy {
         for (pattern, protection) in self.stored.0.matching(subject, &self.aliases) {
             holds.push(Hold { pattern, source: Source::Store(protection) });
         }
-        for (_, pattern, rule) in self.covering(target, subject) {
-            holds.extend(rule.protect.iter().map(|protect| Hold { pattern, source: Source::Rule(rule, protect) }));
+        for (pattern, at) in self.rule_holds.matching(subject, &self.aliases) {
+            let rule = &self.rules[*at].rule;
+            let protect = rule.protect.as_ref().filter(|_| rule.is_for(target));
+            holds.extend(protect.map(|protect| Hold { pattern, source: Source::Rule(rule, protect) }));
         }
         for (pattern, ()) in self.exclusions.matching(subject, &self.aliases) {
             holds.push(Hold { pattern, source: Source::Exclusion });

@@ -41,7 +41,8 @@ impl NameFilter {
     /// # Errors
     /// A message that names the invalid pattern.
     pub fn new(scope: &Scope) -> Result<NameFilter, String> {
-        let include = scope.include.iter().map(|text| Inclusion::parse(text)).collect::<Result<_, _>>()?;
+        let include = scope.include.iter().map(|text| Inclusion::parse(text)).collect::<Result<_, _>>();
+        let include = include.map_err(|e| e.to_string())?;
         let exclude: Result<_, _> =
             scope.exclude.iter().map(|text| Pattern::parse(text).map(|one| (one, ()))).collect();
         let exclude = PatternSet::new(exclude.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;

@@ -2,11 +2,14 @@
 
 mod index;
 mod matcher;
+mod subscriptions;
+mod wildcards;
 
 use globset::{GlobBuilder, GlobSet};
 
 pub use self::index::GlobIndex;
 pub use self::matcher::Matcher;
+pub use self::subscriptions::SubscriptionIndex;
 
 const MAX_BYTES: usize = 64 * 1024;
 const MAX_DEPTH: usize = 32;

@@ -1,6 +1,7 @@
 //! Selects what a command shows.
 
 use super::pattern::SEGMENT;
+use super::pattern::parse_printed;
 use super::{NameError, Naming, Pattern, PatternSet, unescape};
 use crate::split_subscriber;
 
@@ -16,7 +17,7 @@ impl NameFilter {
     /// # Errors
     /// If the scheme is unknown, a segment is empty or the glob is too large.
     pub fn parse(text: &str) -> Result<NameFilter, NameError> {
-        let pattern = Pattern::parse_printed(text)?;
+        let pattern = parse_printed(text)?;
         let is_bare = pattern.naming().is_none() && !pattern.path().contains('/');
         let streams = is_bare.then(|| Pattern::parse_lenient(&format!("{}*/{text}", Naming::JetStream.scheme())));
         let patterns = PatternSet::new(streams.into_iter().chain([pattern]).map(|one| (one, ())).collect());

@@ -50,13 +50,30 @@ pub struct Pattern {
     subscription: Option<(String, Option<Matcher>)>,
 }
 
+/// Parses a name, and refuses only what no printed name looks like.
+pub fn parse_printed(text: &str) -> Result<Pattern, NameError> {
+    check_size(text).map_err(|e| NameError::new(&format!("{text:.40}…"), e))?;
+    let pattern = Pattern::parse_lenient(text);
+    let path = pattern.path.as_str();
+    if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
+        return Err(NameError::new(text, "the scheme is unknown"));
+    }
+    if Naming::ALL.iter().any(|naming| path.starts_with(naming.scheme().trim_end_matches('/'))) {
+        return Err(NameError::new(text, "the scheme must end in ://"));
+    }
+    if path.split('/').take(3).any(str::is_empty) {
+        return Err(NameError::new(text, "a segment is empty (in a shell, put names with $ in single quotes)"));
+    }
+    Ok(pattern)
+}
+
 impl Pattern {
     /// Parses a name or glob, with or without its scheme.
     ///
     /// # Errors
     /// If the scheme is unknown, a segment is empty or the glob is invalid.
     pub fn parse(text: &str) -> Result<Pattern, NameError> {
-        let pattern = Pattern::parse_printed(text)?;
+        let pattern = parse_printed(text)?;
         let path = pattern.path.as_str();
         if !path.contains('{')
             && path.split_once(',').is_some_and(|(one, rest)| !one.contains('/') || rest.contains('/'))
@@ -78,24 +95,6 @@ impl Pattern {
                 let exact = text.replacen(path, &escape(path), 1);
                 NameError::new(text, format!("invalid glob ({}); for exactly this name, use '{exact}'", e.kind()))
             })?;
-        }
-        Ok(pattern)
-    }
-
-    /// Refuses only what no printed name looks like. Unsupported outside trimtab.
-    #[doc(hidden)]
-    pub fn parse_printed(text: &str) -> Result<Pattern, NameError> {
-        check_size(text).map_err(|e| NameError::new(&format!("{text:.40}…"), e))?;
-        let pattern = Pattern::parse_lenient(text);
-        let path = pattern.path.as_str();
-        if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
-            return Err(NameError::new(text, "the scheme is unknown"));
-        }
-        if Naming::ALL.iter().any(|naming| path.starts_with(naming.scheme().trim_end_matches('/'))) {
-            return Err(NameError::new(text, "the scheme must end in ://"));
-        }
-        if path.split('/').take(3).any(str::is_empty) {
-            return Err(NameError::new(text, "a segment is empty (in a shell, put names with $ in single quotes)"));
         }
         Ok(pattern)
     }

@@ -4,12 +4,14 @@ use std::collections::HashMap;
 
 use super::pattern::decode;
 use super::{Alias, Naming, Pattern, partitioned_topic_of, unescape};
-use crate::internal::glob::GlobIndex;
+use crate::internal::glob::{GlobIndex, SubscriptionIndex};
 
 /// Patterns with a value each, indexed so that a lookup does not slow down with their number.
 #[derive(Debug, Clone)]
 pub struct PatternSet<T> {
     entries: Vec<(Pattern, T)>,
+    /// The entries that differ only in their subscription. `literals` and `globs` lead to these groups.
+    groups: Vec<SubscriptionIndex>,
     literals: HashMap<String, Vec<usize>>,
     globs: GlobIndex,
     names_ledgers: bool,
@@ -17,9 +19,23 @@ pub struct PatternSet<T> {
 
 impl<T> Default for PatternSet<T> {
     fn default() -> Self {
-        let (entries, literals, globs) = Default::default();
-        PatternSet { entries, literals, globs, names_ledgers: false }
+        let (entries, groups, literals, globs) = Default::default();
+        PatternSet { entries, groups, literals, globs, names_ledgers: false }
     }
+}
+
+/// The entries of [`PatternSet::matching`] that cover the whole resource or one of these subscriptions.
+pub fn matching_subscriptions<'a, T>(
+    set: &'a PatternSet<T>,
+    subject: &str,
+    aliases: &[Alias],
+    names: &[&str],
+) -> Vec<&'a (Pattern, T)> {
+    let mut found = set.find(subject, aliases, Some(names));
+    found.retain(|(pattern, _)| {
+        pattern.subscription().is_none() || names.iter().any(|name| pattern.covers_subscription(Some(name)))
+    });
+    found
 }
 
 impl<T> PatternSet<T> {
@@ -29,8 +45,15 @@ impl<T> PatternSet<T> {
     /// If the globs are too large to compile.
     pub fn new(entries: Vec<(Pattern, T)>) -> Result<PatternSet<T>, globset::Error> {
         let mut set = PatternSet { entries, ..PatternSet::default() };
-        let mut globs = Vec::new();
-        for (index, (pattern, _)) in set.entries.iter().enumerate() {
+        let (mut globs, mut groups) = (Vec::new(), HashMap::new());
+        for (at, (pattern, _)) in set.entries.iter().enumerate() {
+            let index = *groups.entry((pattern.text(), pattern.subscription().is_some())).or_insert(set.groups.len());
+            let is_new = index == set.groups.len();
+            set.groups.resize_with(groups.len(), SubscriptionIndex::default);
+            set.groups[index].add(pattern.subscription(), at);
+            if !is_new {
+                continue;
+            }
             set.names_ledgers |= pattern.names_ledgers();
             for literal in pattern.literals() {
                 set.literals.entry(literal).or_default().push(index);
@@ -58,6 +81,10 @@ impl<T> PatternSet<T> {
     ///
     /// This includes patterns for single subscriptions; filter with [`Pattern::covers_subscription`].
     pub fn matching(&self, subject: &str, aliases: &[Alias]) -> Vec<&(Pattern, T)> {
+        self.find(subject, aliases, None)
+    }
+
+    fn find(&self, subject: &str, aliases: &[Alias], subscriptions: Option<&[&str]>) -> Vec<&(Pattern, T)> {
         if self.entries.is_empty() {
             return Vec::new();
         }
@@ -80,6 +107,14 @@ impl<T> PatternSet<T> {
             found.extend(short_names.iter().filter_map(|name| self.literals.get(&**name)).flatten());
             for alias in aliases.iter().filter(|alias| alias.canonical == top) {
                 self.collect(&format!("{}/{rest}", alias.name), &mut found);
+            }
+        }
+        found.sort_unstable();
+        found.dedup();
+        for group in std::mem::take(&mut found).into_iter().map(|index| &self.groups[index]) {
+            match subscriptions {
+                Some(names) => group.collect(names, &mut found),
+                None => found.extend(group.all()),
             }
         }
         found.sort_unstable();

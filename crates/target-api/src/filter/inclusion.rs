@@ -2,8 +2,8 @@
 //! percent-decoded, a glob must match the full path, and a name with a scheme is never a glob.
 
 use trimtab_events::internal::glob::Matcher;
-use trimtab_events::internal::unescape;
-use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
+use trimtab_events::internal::{parse_printed, unescape};
+use trimtab_events::names::{NameError, Naming, Pattern, partitioned_topic_of};
 
 #[derive(Debug, Clone)]
 pub(super) struct Inclusion {
@@ -14,10 +14,9 @@ pub(super) struct Inclusion {
 }
 
 impl Inclusion {
-    pub(super) fn parse(text: &str) -> Result<Inclusion, String> {
+    pub(super) fn parse(text: &str) -> Result<Inclusion, NameError> {
         let (path, is_exact) = (unescape(Naming::split(text).1).into_owned(), text.contains("://"));
-        let pattern = if is_exact { Pattern::parse_printed(text) } else { Pattern::parse(text) };
-        let pattern = pattern.map_err(|e| e.to_string())?;
+        let pattern = if is_exact { parse_printed(text) } else { Pattern::parse(text) }?;
         // In a glob, `\\n` is a backslash and a letter.
         let glob = if text.contains(r"\\") { text } else { &path };
         let glob = if is_exact { None } else { Matcher::new(glob, true).ok() };

@@ -8,13 +8,14 @@ use anyhow::Result;
 use crate::snapshot_file::{self, Due};
 use crate::{Options, measure};
 
-/// `N` is the number of the rule. Each rule but an exact one matches 10 topics; a topic's name ends in a random number.
-const FORMS: [(&str, &str); 5] = [
-    ("exact", "SHARD/events-N0-000000"),
-    ("prefix", "SHARD/events-N*"),
-    ("inner wildcards", "*/ns*/*-N?-*"),
-    ("alternatives", "SHARD/{events,orders}-N*"),
-    ("classes", "**/events-N[0-9]-*"),
+/// `N` is the number of the rule. Each `match` but an exact one has 10 topics; a topic's name ends in a random number.
+const FORMS: [(&str, &str); 6] = [
+    ("exact", "match = ['SHARD/events-N0-000000']\nretention"),
+    ("prefix", "match = ['SHARD/events-N*']\nretention"),
+    ("inner wildcards", "match = ['*/ns*/*-N?-*']\nretention"),
+    ("alternatives", "match = ['SHARD/{events,orders}-N*']\nretention"),
+    ("classes", "match = ['**/events-N[0-9]-*']\nretention"),
+    ("only subscriptions", "subscription = ['app-N*']\nstale_after"),
 ];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -25,9 +26,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     snapshot_file::write(&snapshot, options.number("topics", 10_000)?, Due::OneInHundred)?;
     for (name, form) in FORMS {
         let rule = |number: u64| {
-            let glob =
+            let keys =
                 form.replace('N', &format!("{number:06}")).replace("SHARD", &snapshot_file::shard_of(number * 10));
-            format!("[[rules]]\nmatch = [{glob:?}]\nretention = \"1d\"\n")
+            format!("[[rules]]\n{keys} = \"1d\"\n")
         };
         let plan = |rules: u64| -> Result<f64> {
             std::fs::write(&config, (0..rules).map(rule).collect::<String>())?;

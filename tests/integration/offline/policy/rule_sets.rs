@@ -5,6 +5,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use trimtab_events::internal::glob::{GlobIndex, Matcher};
+use trimtab_events::internal::matching_subscriptions;
+use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_policy::{Policy, PolicyConfig, Rule};
 
 const GLOB_PARTS: &[&str] = &[
@@ -28,12 +30,20 @@ const GLOB_PARTS: &[&str] = &[
     "[ab]",
     "[!a]",
     "[]{]",
+    "[a-c-]",
+    "[^*b-z]",
+    "[*-a]",
+    "[b-a]",
+    "{[,a],b}",
+    "/**/",
     r"\*",
     r"\a",
     ",",
     "]",
     "}",
 ];
+
+const SPELLINGS: &[&str] = &["a", "%61", "\n", r"\n"];
 
 fn text(parts: &'static [&'static str]) -> impl Strategy<Value = String> {
     vec(select(parts), 1..6).prop_map(|parts| parts.concat())
@@ -64,6 +74,26 @@ properties! {
                 let found = index.candidates(name).any(|one| one.1 == at && one.0.is_match(name));
                 prop_assert_eq!(found, expected.as_ref().is_some_and(|one| one.is_match(name)), "{} {:?}", glob, name);
             }
+        }
+    }
+
+    #[test]
+    fn every_pattern_and_the_first_rule_of_a_subscription_are_found(
+        globs in vec(prop_oneof![4 => text(GLOB_PARTS), 1 => text(SPELLINGS)], 20),
+        names in (names(), vec(text(SPELLINGS), 10)),
+    ) {
+        let pattern = |at: usize| (Pattern::parse_lenient("t/**").with_subscription(&globs[at]), at);
+        let set = PatternSet::new((0..globs.len()).map(pattern).collect()).unwrap();
+        let rule = |glob: &String| Rule { name: glob.clone(), subscriptions: vec![glob.clone()], ..Rule::default() };
+        let (rules, matchers): (Vec<_>, Vec<_>) =
+            globs.iter().filter_map(|glob| Some((rule(glob), reference(glob, true)?))).unzip();
+        let (policy, topic) = (policy_of(&rules), "persistent://t/n/a");
+        for name in names.0.iter().chain(&names.1).chain(&globs) {
+            let found = Vec::from_iter(matching_subscriptions(&set, topic, &[], &[name]).iter().map(|one| one.1));
+            let expected = set.entries().iter().filter(|one| one.0.covers_subscription(Some(name)));
+            prop_assert_eq!(found, Vec::from_iter(expected.map(|one| one.1)), "{:?}", name);
+            let first = matchers.iter().position(|glob| glob.is_match(name));
+            prop_assert_eq!(policy.rule_for_subscriber("pulsar", topic, false, name), first.map(|at| &rules[at]));
         }
     }
 

@@ -1,7 +1,8 @@
 //! `config`: creates, checks and explains the configuration.
 
+use trimtab_events::internal::parse_printed;
 use trimtab_events::internal::unescape;
-use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
+use trimtab_events::names::{Naming, partitioned_topic_of};
 use trimtab_events::{Scope, split_subscriber};
 use trimtab_runtime::clock::Clock;
 
@@ -18,7 +19,7 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
         ConfigCommand::Check => check(&context.global.configs()?)?,
         ConfigCommand::Explain { topic } => {
             let config = only_target(clusters_of_name(context.global.configs()?, topic)?)?;
-            let name = Pattern::parse_printed(topic).map_err(|e| Usage(e.to_string()))?;
+            let name = parse_printed(topic).map_err(|e| Usage(e.to_string()))?;
             let naming = config.system.naming;
             let subject = format!("{}{}", naming.map_or("", Naming::scheme), unescape(name.path()));
             let subscription = split_subscriber(topic).map(|(_, decoded)| decoded);

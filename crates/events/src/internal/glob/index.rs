@@ -81,12 +81,23 @@ fn required_literals(glob: &str) -> Vec<Vec<&str>> {
             let longest = inner.split(',').map(|one| literal_runs(one).max_by_key(|run| run.len()));
             required.extend(longest.collect::<Option<Vec<_>>>());
             rest = after;
+        } else if let Some(after) = skip_character(special) {
+            rest = after;
         } else {
-            // Skips classes, escapes and nested braces, and what lies between them.
+            // Skips nested braces and unusual classes, and what lies between them.
             let Some((_, after)) = special.rsplit_once(['}', ']', '\\']) else { return required };
             rest = after;
         }
     }
+}
+
+/// The text after a leading escape or plain class.
+fn skip_character(text: &str) -> Option<&str> {
+    if let Some(escaped) = text.strip_prefix('\\') {
+        return escaped.get(1..);
+    }
+    let (class, after) = text.strip_prefix('[')?.split_once(']')?;
+    (!matches!(class, "" | "!" | "^") && !class.contains('[')).then_some(after)
 }
 
 /// The slash of `**/` is optional, so no run starts with one after `**`.
@@ -101,7 +112,7 @@ mod tests {
     #[test]
     fn a_name_is_compared_with_one_of_many_globs() {
         for form in
-            ["acme/nN/orders", "acme/nN/*", "acme/nN/**", "*/nN/ord*s", "**/nN/*", "acme/{nN,mN}/*", "[ab]*/nN/*"]
+            ["acme/nN/orders", "acme/nN/*", "acme/nN/**", "*/nN/ord*s", "**/nN/*", "acme/{nN,mN}/*", "[ab]*/nN/[o]*"]
         {
             let glob = |at| (Matcher::new(&form.replace('N', &format!("{at:03}")), true).unwrap(), at);
             let index: GlobIndex = (0..200).map(glob).collect();

@@ -1,6 +1,7 @@
 //! Turns the names in scope flags, in any printed form, into the scope that one target reads.
 
 use trimtab_events::Scope;
+use trimtab_events::internal::parse_printed;
 use trimtab_events::internal::{glob, unescape};
 use trimtab_events::names::{Naming, Pattern};
 use trimtab_runtime::internal::printable;
@@ -74,7 +75,7 @@ impl Resolver<'_> {
 
     /// A scan reads whole topics and streams, so this replaces the name of a subscriber or segment.
     fn whole_resource(&self, text: &str, naming: Naming, flag: &str) -> Result<String, Usage> {
-        let Ok(pattern) = Pattern::parse_printed(text) else { return Ok(text.to_owned()) };
+        let Ok(pattern) = parse_printed(text) else { return Ok(text.to_owned()) };
         let is_segment = text.starts_with("segment://");
         if pattern.subscription().is_none() && !is_segment {
             return Ok(text.to_owned());
@@ -95,7 +96,7 @@ impl Resolver<'_> {
     fn choose_field(&self, text: String, naming: Naming, flag: Flag) -> Result<Field, Usage> {
         let system = self.config.system;
         // The target's own check explains an invalid name.
-        if !system.accepts_name(&text) || Pattern::parse_printed(&text).is_err() {
+        if !system.accepts_name(&text) || parse_printed(&text).is_err() {
             return Ok(if flag == Flag::Namespace { Field::Namespace(text) } else { Field::Topic(text) });
         }
         let pattern = Pattern::parse_lenient(&text);
