@@ -32,7 +32,7 @@ pub(crate) async fn approve(Caller(console, user): Caller, Query(_): Query<Empty
     let review = console.blocking(move || runner.review(MAX_LISTED)).await?.ok_or_else(HttpError::no_plan)?;
     let Review { index, selection, items: named, .. } = &review;
     let Obstacles { blocker, limit } = console.obstacles(index, selection).await?;
-    let (acts, ledgers, freed) = totals(selection.proposed);
+    let (acts, ledgers, freed) = totals(selection.freed);
     let (id, terms) = (index.scan.id.to_string(), console.terms);
     let (of, selected) = (index.clone(), selection.clone());
     let losses = console.blocking(move || of.losses_of(&selected)).await?;
@@ -150,7 +150,7 @@ fn other_exclusions(console: &Console, user: &User, review: &Review) -> Markup {
 /// The text of the confirmation dialog, which names as many items as fit.
 fn confirmation_text(review: &Review, losses: &[Block], terms: Terms) -> String {
     let Review { index, selection, items: named, .. } = review;
-    let (acts, ledgers, freed) = totals(selection.proposed);
+    let (acts, ledgers, freed) = totals(selection.freed);
     let mut message = format!("Execute {} to free {}", count(acts, "action"), terms.amount(ledgers, freed));
     if selection.marks > 0 {
         message += &format!(", and mark {}", terms.count_stale(selection.marks));

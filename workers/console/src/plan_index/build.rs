@@ -41,8 +41,15 @@ const INDEXES: &str = "
         namespace TEXT NOT NULL, sort INTEGER NOT NULL, acting INTEGER NOT NULL, items INTEGER NOT NULL, ledgers INTEGER NOT NULL,
         bytes INTEGER NOT NULL, held INTEGER NOT NULL, PRIMARY KEY (namespace, sort)
     ) WITHOUT ROWID;
+    -- What a move frees together with the trim of its topic, under which it is counted. Both start at the first ledger.
+    CREATE TABLE overlaps (id INTEGER PRIMARY KEY, trim_id INTEGER, common_ledgers INTEGER, common_bytes INTEGER);
+    INSERT OR IGNORE INTO overlaps
+        SELECT own.id, other.id, min(own.ledgers, other.ledgers), min(own.bytes, other.bytes)
+        FROM storage JOIN items own USING (id) JOIN items other ON other.subject = topic AND other.acts WHERE after_trim IS NOT NULL;
     INSERT INTO parts
-        SELECT namespace, sort, sum(acts), count(*), sum(ledgers * acts), sum(bytes), sum(held) FROM items GROUP BY namespace, sort;
+        SELECT namespace, sort, sum(acts), count(*), sum(ledgers * acts - coalesce(common_ledgers, 0)),
+            sum(bytes - coalesce(common_bytes, 0)), sum(held)
+        FROM items LEFT JOIN overlaps USING (id) GROUP BY namespace, sort;
     PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
 ";
 

@@ -16,7 +16,10 @@ use super::{COLUMNS, Item, PlanIndex, index_failure, read_item};
 pub(crate) struct Selection {
     /// SHA-256 over the plan's id and every decision in it, hexadecimal.
     pub(crate) digest: String,
+    /// The sum of the actions, which the safety limits count.
     pub(crate) proposed: Proposed,
+    /// Likewise, but with each ledger counted once.
+    pub(crate) freed: Proposed,
     /// The actions whose load has side effects, and the further ledgers that brokers may delete.
     pub(crate) side_effects: Proposed,
     /// The number of stale subscribers to mark. Marks do not count as actions.
@@ -102,6 +105,7 @@ impl PlanIndex {
         Ok(Selection {
             digest: hex::encode(digest.finalize()),
             proposed,
+            freed: subtract_overlaps(all, proposed)?,
             side_effects: sum_side_effects(all)?,
             marks,
             left_out,
@@ -149,6 +153,17 @@ impl PlanIndex {
             )),
         }
     }
+}
+
+fn subtract_overlaps(db: &Connection, sum: Proposed) -> Result<Proposed, Failure> {
+    let sql = "SELECT coalesce(sum(common_ledgers), 0), coalesce(sum(common_bytes), 0) FROM overlaps \
+               WHERE id NOT IN (SELECT id FROM left_out) AND trim_id NOT IN (SELECT id FROM left_out)";
+    let (ledgers, bytes): (i64, i64) = db.query_row(sql, [], |row| row.try_into()).map_err(index_failure)?;
+    Ok(Proposed {
+        ledgers: sum.ledgers.saturating_add_signed(-ledgers),
+        bytes: sum.bytes.saturating_add_signed(-bytes),
+        ..sum
+    })
 }
 
 fn sum_side_effects(db: &Connection) -> Result<Proposed, Failure> {

@@ -179,6 +179,8 @@ fn move_frees_the_ledgers_of_an_excluded_trim() {
         totals.to_reason(code)
     };
     let (mut trim, mut consume) = (item(0), item(4));
+    (trim["ledgers"], trim["bytes"]) = (json!([1]), json!(100));
+    (consume["ledgers"], consume["bytes"]) = (json!([1, 2, 3, 4]), json!(400));
     trim["reasons"] = json!([logical(100, STORAGE)]);
     consume["reasons"] = json!([logical(400, STORAGE), logical(300, STORAGE_AFTER_TRIM)]);
     let position = json!({ "ledger": 1, "entry": 1 });
@@ -189,12 +191,15 @@ fn move_frees_the_ledgers_of_an_excluded_trim() {
     let directory = tempfile::tempdir().unwrap();
     let mut index = plan_of(&directory.path().join("plan.index"), [trim, consume].into_iter());
     index.notes.storage = Some(index.with_connection(storage::sum_selected).unwrap());
+    assert_eq!((index.summary.total.ledgers, index.summary.total.bytes), (4, 400));
     for (selected, bytes) in [(&[1, 2][..], 400), (&[2], 400), (&[1], 100), (&[], 0)] {
         let excluded = [1, 2].into_iter().filter(|id| !selected.contains(id));
         index
             .exclude(&excluded.map(|id| (index.item(id).unwrap().unwrap().0.subject, String::new())).collect())
             .unwrap();
         assert_eq!(index.selected_storage().unwrap().logical.bytes, Some(bytes), "{selected:?}");
+        let freed = index.selection().unwrap().freed;
+        assert_eq!((freed.ledgers, freed.bytes), (bytes / 100, bytes), "{selected:?}");
     }
 }
 
