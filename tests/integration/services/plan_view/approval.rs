@@ -67,6 +67,8 @@ fn only_yes_on_a_terminal_approves() {
 fn digest_approves_every_limit_of_its_plan_from_any_directory() {
     let fixture = Fixture::plan("--max-acts 1 --max-bytes 1KiB");
     let shell = &fixture.shell;
+    let piped = shell.run("cat plan.json | trimtab show /dev/stdin").exits(0);
+    assert!(!piped.out.contains("/dev/stdin") && piped.out.contains("regular"), "{piped:?}");
     let shown = shell.run("cd / && trimtab show \"$OLDPWD/plan.json\"").exits(0);
     assert!(shell.paste(&shown).exits(0).out.contains("2 done"));
     let (approval, digest) = (&fixture.approvals()[0], &shell.run("sha256sum plan.json").out[..64]);

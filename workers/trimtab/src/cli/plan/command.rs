@@ -19,11 +19,14 @@ pub(crate) struct NextCommand {
     /// The command's name and its operands.
     words: Vec<String>,
     pub(crate) flags: Vec<Flag>,
+    /// Whether another process could not read the operand.
+    names_pipe: bool,
 }
 
 impl NextCommand {
     pub(crate) fn new(names: &[&str]) -> NextCommand {
-        NextCommand { words: ["trimtab"].iter().chain(names).map(|&word| word.to_owned()).collect(), flags: Vec::new() }
+        let words = ["trimtab"].iter().chain(names).map(|&word| word.to_owned()).collect();
+        NextCommand { words, flags: Vec::new(), names_pipe: false }
     }
 
     /// A command with every flag of this process that it accepts too, without the credentials in URLs.
@@ -46,6 +49,9 @@ impl NextCommand {
     }
 
     pub(crate) fn with_file(mut self, file: &Path) -> NextCommand {
+        self.names_pipe =
+            ["/dev/stdin", "/dev/stdout", "/dev/fd", "/proc/self"].iter().any(|own| file.starts_with(own))
+                || file.metadata().is_ok_and(|found| !found.is_file());
         let name = file.to_string_lossy();
         self.words.push(if name.starts_with('-') { format!("./{name}") } else { name.into_owned() });
         self
@@ -81,6 +87,10 @@ impl NextCommand {
     /// Prints this `apply` command after `status`, with an approval if its plan needs one.
     pub(crate) fn print_apply(self, status: &str, digest: &PlanDigest, excess: Option<&Excess>) -> anyhow::Result<()> {
         match excess {
+            None | Some(Excess::Limit(_)) if self.names_pipe => {
+                print_text(&format!("{status} For its `apply` command, run `trimtab show` on a regular file."));
+                Ok(())
+            }
             None => self.print(&format!("{status} To execute it:")),
             Some(Excess::Limit(_)) => {
                 let approving = self.with("--approve", Some(digest.short().to_owned()));
