@@ -12,6 +12,8 @@ use std::time::Duration;
 pub use self::position::respell;
 pub use self::server_time::ServerTime;
 pub use crate::identity::{identity_of_urls, is_address, is_recorded_cluster, is_same_cluster};
+use crate::pulsar::names::TopicName;
+use crate::pulsar::scope::ScopeFilter;
 
 /// How long this process waits for a peer that normally responds at once, given the shipped limit.
 ///
@@ -48,4 +50,9 @@ pub struct EntryLogUsage {
     pub total_bytes: Option<u64>,
     /// The number of ledger directories that contribute to these figures.
     pub directories: usize,
+}
+
+/// Whether a scope includes an unreferenced ledger, by its ID or by its topic.
+pub fn includes_ledger(scope: &ScopeFilter, subject: &str, owner: Option<&TopicName>) -> bool {
+    scope.ledger(subject, owner)
 }

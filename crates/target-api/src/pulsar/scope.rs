@@ -118,9 +118,7 @@ impl ScopeFilter {
         self.names_topic(name) && (self.filter.is_empty() || self.filter.admits(&name.subject()))
     }
 
-    /// Whether the scope includes an unreferenced ledger, by its ID or by its topic. Unsupported outside trimtab.
-    #[doc(hidden)]
-    pub fn ledger(&self, subject: &str, owner: Option<&TopicName>) -> bool {
+    pub(crate) fn ledger(&self, subject: &str, owner: Option<&TopicName>) -> bool {
         let Some(name) = owner else {
             return self.tenant.is_none() && self.named_shards().is_none() && self.filter.includes(subject);
         };

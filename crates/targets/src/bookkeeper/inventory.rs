@@ -102,7 +102,7 @@ pub(super) fn now_ms() -> i64 {
 fn in_scope(filter: Option<&ScopeFilter>, candidate: &OrphanCandidate) -> bool {
     let Some(filter) = filter else { return true };
     let name = candidate.owner().and_then(|owner| TopicName::of_subject(&owner.topic));
-    filter.ledger(&candidate.subject, name.as_ref())
+    trimtab_target_api::internal::includes_ledger(filter, &candidate.subject, name.as_ref())
 }
 
 fn scope_filter(scope: &Scope, matches: &FilterMatches) -> Result<Option<ScopeFilter>> {

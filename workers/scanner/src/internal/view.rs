@@ -10,17 +10,17 @@ mod rest;
 mod result;
 mod rules;
 
+use trimtab_events::internal::units::show_size as size;
 use trimtab_events::{Plan, PlanItem, PlanNotes};
 use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::internal::systems::Profile;
-use trimtab_runtime::values::show_bytes;
 
 pub use self::actions::{Action, Actions};
 pub use self::backlogs::describe_backlogs;
 use self::findings::Findings;
-pub use self::losses::Losses;
+pub use self::losses::{Losses, count_unacknowledged};
 pub use self::rest::describe_accounting;
-pub use self::result::{describe_proposed, describe_storage};
+pub use self::result::{count_once, describe_proposed, describe_storage};
 
 /// A part of a section.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,10 +108,6 @@ pub struct PlanView<'a> {
 pub const LOSSES_TITLE: &str = "What would be lost";
 /// The title of [`PlanView::rest`].
 pub const REST_TITLE: &str = "What holds the rest";
-
-fn size(bytes: u64) -> String {
-    show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
 
 fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)

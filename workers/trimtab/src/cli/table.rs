@@ -16,13 +16,12 @@ pub(crate) use holds::print_unsecured;
 pub(crate) use storage::print_freed_storage;
 pub(crate) use summary::{survey, tally, totals};
 pub(crate) use terms::{describe_freed, ledger_size};
+pub(crate) use trimtab_events::internal::units::show_size as size;
 pub(crate) use trimtab_runtime::internal::printable;
 pub(crate) use trimtab_scanner::internal::view::describe_proposed as proposed;
 pub(crate) use view::{
     print_accounting, print_actions, print_rest, print_result_and_losses, print_section, print_text, print_view,
 };
-
-use crate::config::show_bytes;
 
 /// A table without borders. `right` lists the indexes of the right-aligned columns.
 pub(crate) fn table(header: &[&str], right: &[usize]) -> Table {
@@ -41,8 +40,4 @@ pub(crate) fn print(table: &Table) {
     for line in crate::terminal::table::fit(table, crate::terminal::layout::Width::of_stdout()) {
         println!("{line}");
     }
-}
-
-pub(crate) fn size(bytes: u64) -> String {
-    show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
 }

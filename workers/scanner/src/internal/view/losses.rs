@@ -8,6 +8,15 @@ use trimtab_runtime::internal::systems::{Profile, Storage};
 use super::{Block, Detail, Listing, unsigned};
 use crate::internal::caveats::{REMOTE_COPIES, describe_side_effects, describe_unmeasured, purges_stream};
 
+/// A backlog in the unit that its system counts.
+pub fn count_unacknowledged(number: u64, system: &Profile) -> String {
+    match (system.storage, number) {
+        (Storage::Ledgers, 1) => "1 unacknowledged entry".to_owned(),
+        (Storage::Ledgers, _) => format!("{number} unacknowledged entries"),
+        _ => count(number, "unacknowledged message"),
+    }
+}
+
 /// The resources that lose data in the same way.
 #[derive(Debug, Clone, Default)]
 struct Affected {
@@ -113,11 +122,7 @@ impl Losses {
 
     fn discarded(&self, system: &Profile) -> impl Iterator<Item = String> {
         let subscriber = if system.storage == Storage::Ledgers { "subscription" } else { system.subscriber };
-        let backlog = |of: &Affected| match (system.storage, of.messages) {
-            (Storage::Ledgers, 1) => "1 unacknowledged entry".to_owned(),
-            (Storage::Ledgers, entries) => format!("{entries} unacknowledged entries"),
-            (_, messages) => count(messages, "unacknowledged message"),
-        };
+        let backlog = |of: &Affected| count_unacknowledged(of.messages, system);
         let Losses { moved, deleted, purged, expired, marked, .. } = self;
         let counts_entries =
             system.storage == Storage::Ledgers && moved.resources + deleted.resources + marked.resources > 0;

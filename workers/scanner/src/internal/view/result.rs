@@ -3,7 +3,7 @@
 use trimtab_events::internal::bookies::WaitingActions;
 use trimtab_events::internal::byte_causes::ByteCauses;
 use trimtab_events::internal::count;
-use trimtab_events::{ByteCount, Proposed, StorageTotals};
+use trimtab_events::{ByteCount, PlanNotes, Proposed, StorageTotals};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::values::show_bytes;
 
@@ -32,7 +32,7 @@ impl PlanView<'_> {
         let mut text = match actions.proposed.acts {
             0 if caveats.is_empty() && !self.may_become_reclaimable() => "Nothing to reclaim".to_owned(),
             0 => "Nothing can be reclaimed now".to_owned(),
-            _ => describe_proposed(self.freed(), self.system),
+            _ => describe_proposed(count_once(actions.proposed, self.notes), self.system),
         };
         if !caveats.is_empty() {
             text += &format!("; {}", caveats.join("; "));
@@ -41,13 +41,6 @@ impl PlanView<'_> {
             text += &format!("; {} would be marked for a later action", count(actions.marks, self.system.subscriber));
         }
         text + "."
-    }
-
-    /// A trim and a move can free the same ledgers, which the storage figure counts once.
-    fn freed(&self) -> Proposed {
-        let sum = self.items.actions.proposed;
-        let distinct = self.notes.storage.filter(|all| all.logical.complete).and_then(|all| all.logical.bytes);
-        Proposed { bytes: distinct.map_or(sum.bytes, |bytes| bytes.min(sum.bytes)), ..sum }
     }
 
     fn may_become_reclaimable(&self) -> bool {
@@ -60,6 +53,12 @@ impl PlanView<'_> {
             || !self.backlogs.is_empty()
             || ByteCauses::of(self.notes).is_some_and(|causes| !causes.0.is_empty())
     }
+}
+
+/// The sum of a plan's actions, less the bytes that both a trim and a move would free.
+pub fn count_once(sum: Proposed, notes: &PlanNotes) -> Proposed {
+    let distinct = notes.storage.and_then(|all| all.logical.bytes);
+    Proposed { bytes: distinct.map_or(sum.bytes, |bytes| bytes.min(sum.bytes)), ..sum }
 }
 
 /// The number of proposed actions and what they would free.
@@ -91,8 +90,8 @@ pub fn describe_storage(totals: &StorageTotals) -> String {
 
 #[cfg(test)]
 mod tests {
+    use trimtab_events::PlanDocument;
     use trimtab_events::internal::FromJson;
-    use trimtab_events::{PlanDocument, PlanNotes};
     use trimtab_runtime::internal::systems::JETSTREAM;
 
     use super::super::ItemSummary;

@@ -1,5 +1,6 @@
 //! Writes rules, as TOML, that select exactly one subscriber or stream.
 
+use trimtab_events::internal::glob;
 use trimtab_events::names::{Naming, Pattern};
 use trimtab_runtime::internal::systems::{Profile, Storage};
 
@@ -7,7 +8,7 @@ const UNGUARDED: &str = "allow_unguarded = true  # first read \"What can be lost
 
 /// A rule that moves an idle subscriber. `None` if no pattern can express the name of its log.
 pub(super) fn stale_rule(log: &str, subscriber: &str, system: &Profile) -> Option<String> {
-    let (log, subscriber) = (log_pattern(log)?, quote(&escape_glob(subscriber)));
+    let (log, subscriber) = (log_pattern(log)?, quote(&glob::escape(subscriber)));
     let unguarded = if system.storage == Storage::Messages { UNGUARDED } else { "" };
     Some(format!("[[rules]]\nmatch = [{log}]\nsubscription = [{subscriber}]\nstale_after = \"14d\"\n{unguarded}"))
 }
@@ -18,12 +19,8 @@ pub(super) fn ttl_rule(stream: &str) -> Option<String> {
 }
 
 fn log_pattern(log: &str) -> Option<String> {
-    let glob = escape_glob(Naming::split(log).1);
+    let glob = glob::escape(Naming::split(log).1);
     Pattern::parse(&glob).is_ok_and(|pattern| pattern.path() == glob).then(|| quote(&glob))
-}
-
-fn escape_glob(name: &str) -> String {
-    name.chars().flat_map(|c| "*?[]{}\\".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
 /// A TOML string without raw control characters.

@@ -5,7 +5,8 @@ use trimtab_events::internal::{count, show_freed};
 use trimtab_events::{Consume, Verdict};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::internal::audit::{DecisionView, OutcomeView};
-use trimtab_runtime::internal::systems::{PULSAR, Profile, Storage};
+use trimtab_runtime::internal::systems::{PULSAR, Profile};
+use trimtab_scanner::internal::view::count_unacknowledged;
 
 use crate::config::show_bytes;
 
@@ -24,11 +25,7 @@ pub(super) fn show_time(at_ms: i64) -> String {
 /// The messages that an action discards. The recorded number is an upper bound.
 pub(crate) fn describe_messages(decision: DecisionView<'_>, system: &Profile) -> Option<String> {
     let messages = Consume::deserialize(&decision.0["consume"]).ok()?.messages;
-    let unacknowledged = match (system.storage, messages) {
-        (Storage::Ledgers, 1) => "1 unacknowledged entry".to_owned(),
-        (Storage::Ledgers, _) => format!("{messages} unacknowledged entries"),
-        _ => count(messages, "unacknowledged message"),
-    };
+    let unacknowledged = count_unacknowledged(messages.try_into().ok()?, system);
     match Verdict::deserialize(&decision.0["verdict"]).ok()? {
         Verdict::Purge => Some(format!("up to {}", count(messages, "message"))),
         Verdict::Consume => Some(format!("up to {unacknowledged}")),

@@ -49,13 +49,13 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
         "The interest stream {STREAM} received {MESSAGES} messages. Consumer {ACTIVE} acknowledged all of them.\n\
          # Consumer {ABANDONED} stopped after {ACKNOWLEDGED}, so the stream keeps {before}."
     ));
-    let rules = directory.join("trimtab.toml");
+    let rules = directory.join("rules.toml");
     std::fs::write(&rules, RULES).with_context(|| format!("cannot write {}", rules.display()))?;
-    print_step(&format!("The rules, in trimtab.toml:\n\n{RULES}"));
+    print_step(&format!("The rules, in rules.toml:\n\n{RULES}"));
 
     print_step("A consumer is stale once 3 scans have seen it idle.");
     let trimtab = Trimtab { directory, program: std::env::current_exe().context("cannot find the trimtab program")? };
-    let source = ["--from", &url, "--config", "trimtab.toml"];
+    let source = ["--from", &url, "--config", "rules.toml"];
     for _ in 0..2 {
         trimtab.run(&[&["plan", "--remember"][..], &source].concat())?;
         tokio::time::sleep(SCAN_INTERVAL).await;

@@ -69,7 +69,7 @@ impl Findings {
         WaitingActions::of(&self.scanned.head.notes)
     }
 
-    /// The check that `apply` makes, with the configured limits. It only informs here.
+    /// [`Findings::excess`] for a command without approvals: the message names the flags that raise the limits.
     pub(crate) fn exceeded_limit(&self, config: &ProcessConfig) -> Option<String> {
         check_ledger_ids(&self.scanned.planned.problems)
             .or_else(|| check_volume(&self.with_side_effects(), self.resources(), &config.caps))

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use trimtab_events::Proposed;
 use trimtab_runtime::internal::systems::Profile;
+use trimtab_scanner::internal::view::count_once;
 
 use super::Findings;
 use crate::cli::{Exit, table};
@@ -19,6 +20,8 @@ pub(crate) struct TargetRow {
 
 pub(crate) struct Figures {
     proposed: Proposed,
+    /// Unlike `proposed`, this counts what several actions free only once.
+    freed_bytes: u64,
     /// Whether every resource was read and evaluated.
     is_complete: bool,
     is_over_limit: bool,
@@ -32,8 +35,9 @@ impl TargetRow {
         let report = &findings.scanned.planned.report;
         let figures = Figures {
             proposed: report.proposed,
+            freed_bytes: count_once(report.proposed, &findings.scanned.head.notes).bytes,
             is_complete: report.complete && report.unknown == 0 && !findings.scanned.has_read_errors(),
-            is_over_limit: findings.exceeded_limit(config).is_some(),
+            is_over_limit: findings.excess(config).is_some(),
             lacks_bookies: findings.waiting_actions().is_some(),
             exit,
         };
@@ -109,16 +113,17 @@ pub(crate) fn print_totals(rows: &[TargetRow], total: &Total) {
                     (figures.lacks_bookies, "too few writable bookies"),
                 ];
                 let notes: Vec<_> = notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect();
-                let size = if row.has_size(figures) { table::size(figures.proposed.bytes) } else { unknown() };
+                let size = if row.has_size(figures) { table::size(figures.freed_bytes) } else { unknown() };
                 [row.name.clone(), figures.proposed.acts.to_string(), size, notes.join(", ")]
             }
             Err(error) => [row.name.clone(), unknown(), unknown(), table::printable(&describe_error(error))],
         });
     }
+    let freed = rows.iter().flat_map(|row| &row.result).map(|figures| figures.freed_bytes).reduce(u64::saturating_add);
     out.add_row([
         "Total".to_owned(),
         total.proposed.map_or_else(unknown, |sum| sum.acts.to_string()),
-        total.proposed.map_or_else(unknown, |sum| table::size(sum.bytes)),
+        freed.map_or_else(unknown, table::size),
         if total.partial.is_empty() { String::new() } else { format!("partial: see {}", total.partial.join(", ")) },
     ]);
     println!("== All targets ==");

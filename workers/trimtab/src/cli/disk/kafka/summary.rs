@@ -32,7 +32,7 @@ impl Summary {
         if planned == 0 {
             report_empty_plan(context);
         } else if !context.json() {
-            let freed = size(changes.iter().map(|change| change.bytes).sum());
+            let freed = size(changes.iter().map(|change| change.bytes).sum::<u64>());
             print_wrapped!("\n{done} done, {skipped} skipped, {failed} failed; {freed} freed");
             print_wrapped!("{}", text::free_space(broker));
             let may_start = done > 0 && removed.is_ok() && refreshed.is_ok();
