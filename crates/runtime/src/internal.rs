@@ -5,6 +5,7 @@ pub mod systems;
 /// Decodes and forwards audit records.
 pub mod audit {
     pub use crate::journal::forward::{Forwarding, warn_unpublished};
+    pub use crate::journal::reader::search_active_segment;
     pub use crate::journal::views::*;
 }
 

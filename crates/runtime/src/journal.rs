@@ -12,7 +12,7 @@ mod archive;
 pub(crate) mod forward;
 mod index;
 mod line;
-mod reader;
+pub(crate) mod reader;
 mod record;
 mod rotation;
 mod segments;

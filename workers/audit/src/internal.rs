@@ -12,6 +12,7 @@ pub use crate::received::{entry_for_record, remove_copies};
 use crate::released::Moves;
 pub use crate::released::Released;
 pub use crate::search::{Found, find_records, is_cause, sources_of};
+pub use crate::shared::SharedActions;
 
 /// The status of an action that has an intent but no outcome. Released JSON value.
 pub const IN_PROGRESS: &str = "under way";
@@ -54,12 +55,13 @@ pub fn list_actions_inspecting(
 ) -> Result<Vec<Action>, JournalError> {
     let name = NameFilter::parse(text).ok();
     let is_wanted = |subject: &str| subject.contains(text) || name.as_ref().is_some_and(|name| name.matches(subject));
-    let (mut by_id, mut moves) = (BTreeMap::new(), Moves::default());
+    let (mut by_id, mut moves, mut shared) = (BTreeMap::new(), Moves::default(), SharedActions::default());
     for file in files {
         journal::read(file, |record| {
             inspect(&record);
             // A move can depend on others, whose subjects do not contain `text`.
             moves.add(&record);
+            shared.add(&record);
             let scan = match AuditEvent::of(&record) {
                 _ if !is_wanted(&record.subject) => return,
                 event @ (AuditEvent::Intent(_) | AuditEvent::Outcome(_)) => event.scan().unwrap_or_default().to_owned(),
@@ -75,7 +77,8 @@ pub fn list_actions_inspecting(
     actions.sort_by_key(|(_, (started_ms, _))| *started_ms);
     let actions = actions.into_iter().map(|((decision, scan), (_, action))| {
         let released = moves.released_by(&scan, &action.subject).filter(|_| action.verdict == "consume");
-        Action { decision, scan, released, ..action }
+        let status = if shared.is_complete(&scan, &decision) { Status::Done.name().to_owned() } else { action.status };
+        Action { decision, scan, status, released, ..action }
     });
     Ok(actions.collect())
 }

@@ -19,6 +19,7 @@ pub mod notify;
 mod received;
 mod released;
 mod search;
+mod shared;
 mod worker;
 
 pub use crate::entry::entry_for_event;

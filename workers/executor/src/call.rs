@@ -13,7 +13,9 @@ use trimtab_target_api::{Effect, Permit};
 use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::Conclusion;
 use crate::executor::Executor;
-use crate::verify::{excess_reason, freed_ledgers, state_if_deleted, state_of, verify_action};
+use crate::verify::{
+    excess_reason, freed_ledgers, is_on_stream, name_sharer, state_if_deleted, state_of, verify_action,
+};
 
 impl Executor {
     /// Executes the action and verifies it. If the target cannot be read afterwards, the intent stays open and is
@@ -75,7 +77,11 @@ impl Executor {
                 return Err(Failure::new(e.class(), why));
             }
         };
+        // An action on a stream that has run to its end knows why it is pending.
+        let current = observed.as_ref().ok().and_then(Option::as_ref);
+        let current = current.filter(|_| result.is_err() || !is_on_stream(decision));
         let mut conclusion = verify_action(decision, before, result, after);
+        name_sharer(decision, current, last_check.sharer().as_deref(), &mut conclusion);
         let (gone, _) = freed_ledgers(conclusion.before.as_ref(), conclusion.after.as_ref());
         self.turns.record_freed(decision, &gone);
         let may_have_acted = conclusion.status != Status::Skipped || last_check.has_sent();

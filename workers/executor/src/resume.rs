@@ -18,7 +18,9 @@ use crate::last_check::LoadCheck;
 use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::revalidate::with_protections;
-use crate::verify::{NOTHING_FREED, VERIFIED_LATER, freed_ledgers, state_if_deleted, state_of, status_after_restart};
+use crate::verify::{
+    NOTHING_FREED, VERIFIED_LATER, freed_ledgers, name_sharer, state_if_deleted, state_of, status_after_restart,
+};
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
                            run `trimtab plan --ask-brokers` for the cause and the next step";
@@ -136,7 +138,8 @@ impl Executor {
             let current = seen.as_ref().and_then(Candidate::topic);
             reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
-        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage };
+        let mut conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage };
+        name_sharer(&decision, seen.as_ref(), None, &mut conclusion);
         self.finish_action(&decision, conclusion, decision.decided_ms, publisher).await
     }
 }

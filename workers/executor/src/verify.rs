@@ -1,5 +1,6 @@
 //! Compares a decision with the target's metadata before and after its action.
 
+use trimtab_events::internal::shared_backlog::shared_reason;
 use trimtab_events::names::Naming;
 use trimtab_events::{
     Candidate, Decision, LedgerSet, Position, Reason, Status, TopicState, Verdict, show_ledgers, split_subscriber,
@@ -22,17 +23,49 @@ fn shows_effect(decision: &Decision, aim: Option<Position>, after: &TopicState) 
     }
 }
 
-fn is_on_stream(decision: &Decision) -> bool {
+pub(crate) fn is_on_stream(decision: &Decision) -> bool {
     matches!(Naming::split(&decision.subject).0, Some(Naming::JetStream))
 }
 
-/// Whether a move or deletion was to free bytes by itself, and the metadata shows no decrease. A shared backlog goes
-/// only with its last subscriber.
+fn is_shared(decision: &Decision) -> bool {
+    decision.consume.as_ref().is_some_and(|consume| consume.stale.len() > 1)
+}
+
+/// Whether a move or deletion was to free data, and the metadata shows none of it gone.
 fn has_freed_nothing(decision: &Decision, before: &TopicState, after: &TopicState) -> bool {
-    let is_expected = matches!(decision.verdict, Verdict::Consume | Verdict::DeleteSubscription)
-        && decision.bytes > 0
-        && decision.consume.as_ref().is_some_and(|consume| consume.stale.len() == 1);
-    is_expected && after.bytes >= before.bytes && freed_ledgers(Some(before), Some(after)).0.is_empty()
+    let (Verdict::Consume | Verdict::DeleteSubscription, Some(consume)) = (decision.verdict, &decision.consume) else {
+        return false;
+    };
+    (decision.bytes > 0 || is_shared(decision))
+        && match Naming::split(&decision.subject).0 {
+            // A hub deletes ledgers on its own timer, so a move only releases them.
+            Some(Naming::Hedwig) => false,
+            Some(Naming::JetStream) => after.bytes >= before.bytes,
+            // A load drops an empty last ledger, which is not part of the backlog.
+            _ => freed_ledgers(Some(before), Some(after)).0.iter().all(|id| *id > consume.to.ledger),
+        }
+}
+
+/// Names the stale subscriber that a pending action waits for. `seen` is the log after the action, and `reported` the
+/// subscriber that the target has named.
+pub(crate) fn name_sharer(
+    decision: &Decision,
+    seen: Option<&Candidate>,
+    reported: Option<&str>,
+    conclusion: &mut Conclusion,
+) {
+    let (Some(consume), Some(after)) = (&decision.consume, &conclusion.after) else { return };
+    let find = || {
+        let Candidate::Subscriber(log) = seen.filter(|_| shows_effect(decision, None, after))? else { return None };
+        let others = consume.stale.iter().filter_map(|one| Some((log.position(&one.subscription)?, &one.subscription)));
+        // A subscriber that is further behind can free ledgers of its own and leave this backlog.
+        let nearest =
+            others.filter(|(at, _)| *at < consume.to).max_by_key(|(at, _)| (at.ledger <= consume.from.ledger, *at));
+        nearest.map(|(_, name)| name.as_str())
+    };
+    if let Some(name) = reported.or_else(find).filter(|_| conclusion.status == Status::Pending) {
+        conclusion.reasons.insert(0, shared_reason(&consume.log, name));
+    }
 }
 
 /// Why an interrupted action is pending.
@@ -132,6 +165,7 @@ pub(crate) fn verify_action(
         // A stream is measured by the action, because publishers change its size too.
         (true, _, true) if is_unfreed || is_on_stream(decision) => Status::Pending,
         (true, true, _) if is_unfreed => Status::Pending,
+        (true, _, _) if is_unfreed && is_shared(decision) && !is_on_stream(decision) => Status::Pending,
         (true, _, _) => Status::Done,
         (false, true, _) => Status::Failed,
         (false, false, true) => Status::Pending,

@@ -232,23 +232,19 @@ pub(super) fn read_verified(path: &Path, position: RecordPosition) -> Result<Opt
     }
 }
 
-impl Journal {
-    /// Reads the records of the active segment that contain `text`. It verifies nothing, so use them only for display.
-    /// Unsupported outside trimtab.
-    #[doc(hidden)]
-    pub fn search_active_segment(&self, text: &str, mut each: impl FnMut(Record)) -> Result<(), JournalError> {
-        let unreadable = |e| JournalError::unreadable(self.path(), e);
-        let (mut file, mut line) = (BufReader::new(std::fs::File::open(self.path()).map_err(unreadable)?), Vec::new());
-        while file.read_until(b'\n', &mut line).map_err(unreadable)? > 0 {
-            if String::from_utf8_lossy(&line).contains(text)
-                && let Ok((record, ..)) = parse_line(line.trim_ascii_end())
-            {
-                each(record);
-            }
-            line.clear();
+/// Reads the records of the active segment that contain `text`. It verifies nothing, so use them only for display.
+pub fn search_active_segment(journal: &Journal, text: &str, mut each: impl FnMut(Record)) -> Result<(), JournalError> {
+    let unreadable = |e| JournalError::unreadable(journal.path(), e);
+    let (mut file, mut line) = (BufReader::new(std::fs::File::open(journal.path()).map_err(unreadable)?), Vec::new());
+    while file.read_until(b'\n', &mut line).map_err(unreadable)? > 0 {
+        if String::from_utf8_lossy(&line).contains(text)
+            && let Ok((record, ..)) = parse_line(line.trim_ascii_end())
+        {
+            each(record);
         }
-        Ok(())
+        line.clear();
     }
+    Ok(())
 }
 
 /// The hash in the line that ends at `offset`. `None` if that line is archived.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trimtab_events::internal::bookies::BOOKIES;
+use trimtab_events::internal::count;
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subject};
 use trimtab_events::{Outcome, Status, StorageTotals, Verdict, key_of, shard_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Skipped;
@@ -40,6 +42,14 @@ impl Tally {
     pub fn outcomes(&self) -> u64 {
         self.statuses.values().sum()
     }
+
+    /// Counts as done some pending actions whose shared backlog is freed.
+    fn complete(&mut self, actions: usize) {
+        let Some(pending) = self.statuses.get_mut(Status::Pending.name()) else { return };
+        *pending = pending.saturating_sub(actions as u64);
+        *self.statuses.entry(Status::Done.name().to_owned()).or_default() += actions as u64;
+        self.statuses.retain(|_, count| *count > 0);
+    }
 }
 
 /// The tally of the outcomes whose ids hash to one shard. A tally is sharded because it lists the ids that it has
@@ -64,6 +74,8 @@ struct TallyPart {
     /// The first such subject in order of name, with the cause. The first of all is thus kept in every scan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     example: Option<(String, String)>,
+    #[serde(default, skip_serializing_if = "SharedBacklogs::is_empty")]
+    shared: SharedBacklogs<()>,
 }
 
 /// What shows whether the work of a scan is done.
@@ -123,7 +135,11 @@ impl TallyPart {
         if outcome.status == Status::Skipped {
             *self.skipped.entry(code.to_owned()).or_default() += 1;
         }
-        if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
+        if outcome.status == Status::Done {
+            tally.complete(self.shared.add_done(&outcome.subject).len());
+        } else if let Some(awaited) = awaited_subject(&outcome.reasons) {
+            tally.complete(self.shared.add_waiting(&outcome.subject, awaited, ()).len());
+        } else if tally.problems.len() < TALLY_PROBLEMS {
             let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
             tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
         }
@@ -160,10 +176,10 @@ impl Scans {
     /// # Errors
     /// If the store fails.
     pub async fn tally(&self, scan: Uuid) -> Result<Tally, Failure> {
-        let mut all = Tally::default();
+        let (mut all, mut backlogs) = (Tally::default(), SharedBacklogs::default());
         // There is at most one part per shard, so one page holds them all.
         for document in self.store.list(BUCKET, &tally_prefix(scan), None, 1000).await? {
-            let TallyPart { tally, .. } = decode(&document)?;
+            let TallyPart { tally, shared, .. } = decode(&document)?;
             for (status, count) in tally.statuses {
                 *all.statuses.entry(status).or_default() += count;
             }
@@ -171,6 +187,11 @@ impl Scans {
             all.ledgers += tally.ledgers;
             all.bytes += tally.bytes;
             all.problems.extend(tally.problems);
+            all.complete(backlogs.merge(shared).len());
+        }
+        if let waiting @ 1.. = backlogs.into_waiting().count() {
+            let actions = count(waiting, "action");
+            all.problems.push(format!("{actions} pending on a shared backlog; a new plan shows what holds it"));
         }
         all.problems.truncate(TALLY_PROBLEMS);
         Ok(all)

@@ -91,6 +91,7 @@ struct State {
     refusal: Option<Skipped>,
     had_clients: bool,
     result: Option<Box<LedgerCandidate>>,
+    sharer: Option<String>,
 }
 
 /// The last check of one action. After one refusal, it refuses every further request.
@@ -167,6 +168,11 @@ impl LastCheck {
         state.result.take().filter(|_| !state.had_clients)
     }
 
+    /// The name from [`note_sharer`].
+    pub fn sharer(&self) -> Option<String> {
+        self.state.lock().sharer.clone()
+    }
+
     /// Whether the server may have executed a request of the action.
     pub fn has_sent(&self) -> bool {
         self.state.lock().sent.anything()
@@ -224,6 +230,13 @@ pub fn note_clients(permit: &Permit) {
 pub fn note_result(permit: &Permit, topic: LedgerCandidate) {
     if let Some(last) = &permit.0 {
         last.state.lock().result = Some(Box::new(topic));
+    }
+}
+
+/// Notes that the action is pending only because this stale subscriber still holds the released messages.
+pub fn note_sharer(permit: &Permit, name: &str) {
+    if let Some(last) = &permit.0 {
+        last.state.lock().sharer = Some(name.to_owned());
     }
 }
 

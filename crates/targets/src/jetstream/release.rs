@@ -5,6 +5,7 @@ use std::time::Duration;
 use trimtab_events::internal::large_deletion;
 use trimtab_events::subjects::covers;
 use trimtab_events::{Decision, JetStreamConsumer, JetStreamStream, Position, Verdict};
+use trimtab_target_api::internal::last_check::note_sharer;
 use trimtab_target_api::{Class, Effect, Result};
 
 use super::admin::ConsumerAdmin;
@@ -35,10 +36,7 @@ impl Release<'_> {
         if !freed.is_complete() && (deleted.is_some() || !freed.is_confirmed()) {
             sharers = self.read_sharers(admin).await;
         }
-        let is_held = |own: &JetStreamConsumer| {
-            let floor = own.floor.max(self.before.first.saturating_sub(1));
-            sharers.iter().any(|(_, other)| other.floor <= floor && covers(&other.filters, &own.filters))
-        };
+        let is_held = |own| sharers.iter().any(|(_, other)| self.holds_backlog(other, own));
         if let Some(own) = deleted.filter(|own| !freed.is_complete() && !is_held(own)) {
             if let Err(e) = Box::pin(self.sweep(admin, own, &mut freed, effect)).await
                 && freed.messages < own.pending.saturating_add(own.ack_pending)
@@ -51,12 +49,16 @@ impl Release<'_> {
             freed.measure(Waits { start: Waits::LARGE.start, ..waits }, || read_size(admin)).await;
         }
         effect.freed_bytes = freed.bytes;
-        let note = match (freed.doubt(), sharers.first()) {
-            // The last action on a shared backlog frees it, or is pending.
-            (Some(_), Some((name, _))) => {
-                format!("the backlog is freed by the action on consumer {name:?}, which shares it")
+        // A consumer that is further behind can free messages of its own and leave this backlog.
+        let nearest = sharers.iter().max_by_key(|(_, other)| {
+            (self.state.as_ref().is_some_and(|own| self.holds_backlog(other, own)), other.floor)
+        });
+        let note = match (freed.doubt(), nearest) {
+            (Some(_), Some((name, _))) if !effect.pending => {
+                effect.pending = true;
+                return note_sharer(admin.permit, name);
             }
-            (Some(doubt), None) => {
+            (Some(doubt), _) => {
                 effect.pending = true;
                 format!("{doubt}; a new plan shows what holds its messages")
             }
@@ -66,6 +68,11 @@ impl Release<'_> {
             (None, _) => return,
         };
         effect.notes.push(note);
+    }
+
+    /// Whether `other` needs the whole backlog of `own`.
+    fn holds_backlog(&self, other: &JetStreamConsumer, own: &JetStreamConsumer) -> bool {
+        other.floor <= own.floor.max(self.before.first.saturating_sub(1)) && covers(&other.filters, &own.filters)
     }
 
     /// The other stale consumers of the decision that still hold released messages.

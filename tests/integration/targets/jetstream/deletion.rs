@@ -57,3 +57,40 @@ async fn released_messages_are_freed_or_the_action_is_pending() {
     assert_eq!(fixture.api("CONSUMER.NAMES.large", Value::Null).await["consumers"], json!(["live"]));
     assert_eq!(fixture.drain("large", "live", 2).await, [1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn action_on_a_shared_backlog_is_done_only_once_that_is_freed() {
+    let fixture = Fixture::new().await;
+    for stream in ["planned", "scanned"] {
+        fixture.stream(stream, json!({})).await;
+        for name in ["stale1", "stale2", "stale3"] {
+            fixture.consumer(stream, name, json!({})).await;
+        }
+        fixture.publish(&format!("{stream}.a"), 10).await;
+    }
+    let operator = Operator::new(&fixture, &[rule("*", &format!("{STALE}action = \"delete\""))]);
+    operator.plan().await;
+    let apply = |names: &[&str]| {
+        let mut plan: Value = serde_json::from_slice(&std::fs::read(operator.file("plan.json")).unwrap()).unwrap();
+        plan["items"].as_array_mut().unwrap().retain(|item| {
+            names.iter().any(|name| item["subject"] == format!("jetstream://$G/planned?subscription={name}"))
+        });
+        std::fs::write(operator.file("part.json"), plan.to_string()).unwrap();
+        operator.run(&["apply", &operator.file("part.json")])
+    };
+    let statuses = || Vec::from_iter(operator.audit().into_iter().map(|mut action| action["status"].take()));
+
+    let first = apply(&["stale1"]).exits(4);
+    assert!(first.out.contains("0 done, 1 pending") && first.out.contains("which shares it"), "{first:?}");
+    assert_eq!((fixture.stream_state("planned").await.0, statuses()), (10, vec![json!("pending")]));
+
+    let rest = apply(&["stale2", "stale3"]).exits(0);
+    assert!(rest.out.contains("2 done, 0 pending"), "{rest:?}");
+    let ran = operator.run(&["run", "--apply"]).exits(0);
+    assert!(ran.out.contains("3 done; freed") && ran.out.matches("Deleted ").count() == 3, "{ran:?}");
+    assert_eq!(statuses(), ["done"; 6]);
+    for stream in ["planned", "scanned"] {
+        assert_eq!(fixture.stream_state(stream).await.0, 0);
+    }
+}

@@ -1,7 +1,10 @@
 //! The schema of the index, and how a record is added to it.
 
+use std::collections::BTreeSet;
+
 use rusqlite::{Connection, OptionalExtension, Params, params};
 use trimtab_events::STORAGE;
+use trimtab_events::internal::shared_backlog::awaited_subject;
 use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, RecoveryView, kind_name, received_of, target_of};
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
@@ -25,8 +28,10 @@ pub(super) const TABLES: &str = "
         id INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, begun_ms INTEGER NOT NULL, at_ms INTEGER NOT NULL, subject TEXT NOT NULL,
         decision TEXT NOT NULL, scan TEXT NOT NULL, verdict TEXT NOT NULL, status TEXT NOT NULL, ledgers INTEGER NOT NULL,
         bytes INTEGER, predicted INTEGER, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL,
-        target TEXT NOT NULL
+        target TEXT NOT NULL, awaited TEXT
     );
+    CREATE INDEX waiting ON acts (scan, awaited) WHERE awaited IS NOT NULL;
+    CREATE INDEX by_scan ON acts (scan, subject);
     CREATE INDEX newest ON acts (at_ms, id);
     CREATE INDEX newest_of_target ON acts (target, at_ms, id);
     CREATE TABLE scan_targets (target TEXT NOT NULL, scan TEXT NOT NULL, PRIMARY KEY (target, scan)) WITHOUT ROWID;
@@ -59,8 +64,8 @@ impl super::AuditIndex {
     /// When the index cannot be written.
     pub(crate) fn add_remote_record(&self, record: &Record) -> Result<(), Failure> {
         let inner = self.inner.lock();
-        let act = index_record(&inner.db, 0, record, None)?;
-        self.publish_actions(&inner.db, act.into_iter().collect())
+        let acts = index_record(&inner.db, 0, record, None)?;
+        self.publish_actions(&inner.db, acts)
     }
 }
 
@@ -68,18 +73,18 @@ pub(super) fn execute(db: &Connection, sql: &str, values: impl Params) -> Result
     db.prepare_cached(sql).and_then(|mut statement| statement.execute(values)).map_err(index_failure)
 }
 
-/// Indexes a record and returns the action that it changed, if any.
+/// Indexes a record and returns the actions that it changed.
 pub(super) fn index_record(
     db: &Connection,
     file: i64,
     record: &Record,
     place: Option<RecordPosition>,
-) -> Result<Option<Action>, Failure> {
+) -> Result<Vec<Action>, Failure> {
     let Record { at_ms, kind, id, subject, trace_id, body, .. } = record;
     // The executor and the audit worker both log the same outcome.
     let sql = "INSERT OR IGNORE INTO outcomes VALUES (?1)";
     if *kind == RecordKind::Outcome && execute(db, sql, [journal::key_of_outcome(body)])? == 0 {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let event = AuditEvent::of(record);
     let (scan, target) = (event.scan().unwrap_or_default(), target_of(record).unwrap_or_default());
@@ -99,18 +104,40 @@ pub(super) fn index_record(
     let (begun_ms, verdict, predicted) = match event {
         AuditEvent::Intent(intent) => (None, intent.decision().verdict(), intent.decision().bytes()),
         AuditEvent::Outcome(outcome) => (outcome.started_ms(), outcome.verdict(), outcome.predicted_bytes()),
-        AuditEvent::Recovery(recovery) => return insert_recovery(db, *at_ms, recovery).map(|_| None),
-        _ => return Ok(None),
+        AuditEvent::Recovery(recovery) => return insert_recovery(db, *at_ms, recovery).map(|_| Vec::new()),
+        _ => return Ok(Vec::new()),
     };
     let key = format!("{id}/{scan}");
     let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
                VALUES (?1, coalesce(?2, ?3), ?3, ?4, ?5, ?6, ?7, 'under way', 0, NULL, ?8, ?9, '', '', ?10) ON CONFLICT (key) DO NOTHING";
     execute(db, sql, params![key, begun_ms, at_ms, subject, id, scan, verdict, predicted, trace_id, target])?;
+    let mut keys = BTreeSet::from([key.clone()]);
     if let AuditEvent::Outcome(outcome) = event {
         finish_action(db, &key, record, outcome)?;
+        keys.extend(complete_waiting(db, &key, scan).map_err(index_failure)?);
     }
     let query = db.prepare_cached(&format!("SELECT {ACTION_COLUMNS} FROM acts WHERE key = ?1"));
-    query.and_then(|mut query| query.query_row([key], read_action).optional()).map_err(index_failure)
+    let mut query = query.map_err(index_failure)?;
+    keys.iter().map(|key| query.query_row([key], read_action).map_err(index_failure)).collect()
+}
+
+/// Marks as done the actions whose shared backlog is now known to be freed, and returns their keys. The outcome of `key`
+/// can arrive after the one that it waits for.
+fn complete_waiting(db: &Connection, key: &str, scan: &str) -> rusqlite::Result<Vec<String>> {
+    let sql = "SELECT subject FROM acts WHERE scan = ?2 AND status = 'done' \
+               AND subject = (SELECT coalesce(awaited, subject) FROM acts WHERE key = ?1)";
+    let done: Option<String> = db.prepare_cached(sql)?.query_row([key, scan], |row| row.get(0)).optional()?;
+    let (mut subjects, mut keys) = (Vec::from_iter(done), Vec::new());
+    let sql = "UPDATE acts SET status = 'done', why = '', awaited = NULL WHERE scan = ?1 AND awaited = ?2 \
+               RETURNING subject, key";
+    while let Some(done) = subjects.pop() {
+        for row in db.prepare_cached(sql)?.query_map([scan, &done], |row| row.try_into())? {
+            let (subject, key) = row?;
+            subjects.push(subject);
+            keys.push(key);
+        }
+    }
+    Ok(keys)
 }
 
 fn finish_action(db: &Connection, key: &str, record: &Record, outcome: OutcomeView<'_>) -> Result<usize, Failure> {
@@ -118,8 +145,9 @@ fn finish_action(db: &Connection, key: &str, record: &Record, outcome: OutcomeVi
     let why = reasons.first().filter(|reason| reason.rule != STORAGE).map_or("", |reason| &reason.says);
     let (status, ledgers, bytes) = (outcome.status(), outcome.freed_count() as i64, outcome.measured_bytes(&reasons));
     let sql = "UPDATE acts SET at_ms = ?2, status = ?3, ledgers = ?4, bytes = ?5, executor = ?6, why = ?7, \
-               trace = max(trace, ?8) WHERE key = ?1";
-    execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, outcome.executor(), why, record.trace_id])
+               trace = max(trace, ?8), awaited = ?9 WHERE key = ?1";
+    let (executor, awaited) = (outcome.executor(), awaited_subject(&reasons));
+    execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, executor, why, record.trace_id, awaited])
 }
 
 fn insert_recovery(db: &Connection, at_ms: i64, recovery: RecoveryView<'_>) -> Result<usize, Failure> {
@@ -142,9 +170,30 @@ fn insert_recovery(db: &Connection, at_ms: i64, recovery: RecoveryView<'_>) -> R
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use trimtab_events::internal::shared_backlog::shared_reason;
+    use trimtab_events::subscriber_subject;
 
     use super::*;
     use crate::audit_index::queries::read_outcomes;
+
+    #[test]
+    fn waiting_action_is_done_with_the_one_that_it_waits_for() {
+        let mut actions = [("a", Some("b")), ("b", Some("c")), ("c", None), ("d", Some("skipped"))];
+        for _ in 0..actions.len() {
+            actions.rotate_left(1);
+            let db = Connection::open_in_memory().unwrap();
+            db.execute_batch(TABLES).unwrap();
+            for (id, awaited) in actions {
+                let reasons = Vec::from_iter(awaited.map(|name| shared_reason("log", name)));
+                let status = awaited.map_or("done", |_| "pending");
+                let body = json!({ "decision": id, "scan": { "id": "s" }, "status": status, "reasons": reasons });
+                let (kind, subject, trace_id) = (RecordKind::Outcome, subscriber_subject("log", id), String::new());
+                let record = Record { seq: 0, at_ms: 5, kind, id: id.to_owned(), subject, trace_id, body };
+                index_record(&db, 0, &record, None).unwrap();
+            }
+            assert_eq!(json!(read_outcomes(&db, "s").unwrap().statuses), json!({ "done": 3, "pending": 1 }));
+        }
+    }
 
     #[test]
     fn outcome_without_bytes_has_an_unknown_size() {
@@ -153,7 +202,7 @@ mod tests {
         let add = |kind, id: &str, body| {
             let (subject, trace_id) = Default::default();
             let record = Record { seq: 0, at_ms: 5, kind, id: id.to_owned(), subject, trace_id, body };
-            let action = index_record(&db, 0, &record, None).unwrap()?;
+            let action = index_record(&db, 0, &record, None).unwrap().pop()?;
             Some((action.begun_ms, action.predicted_bytes, action.has_size.then_some(action.bytes)))
         };
         let outcome = |id: &str, bytes: Option<i64>| {

@@ -9,7 +9,8 @@ use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::{Instrument, Span};
-use trimtab_events::{Decision, PlanDocument, PlanNotes, Proposed, ScanRef};
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subject, complete};
+use trimtab_events::{Decision, PlanDocument, PlanNotes, Proposed, ScanRef, Status};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
 use trimtab_runtime::clock::{Clock, timestamp};
@@ -170,7 +171,8 @@ pub(crate) struct Execution {
 }
 
 impl Execution {
-    /// Executes the decisions concurrently, takes the next one only when there is capacity, and finishes.
+    /// Executes the decisions concurrently, takes the next one only when there is capacity, and finishes. An action
+    /// on a shared backlog is reported when that is freed, or else at the end.
     pub(crate) async fn run(
         self,
         decisions: &mut dyn Iterator<Item = anyhow::Result<Decision>>,
@@ -182,7 +184,10 @@ impl Execution {
         };
         let concurrency = self.process.config.limits.acts_at_once.max(1);
         let results = futures::stream::iter(decisions.map(run)).buffer_unordered(concurrency);
-        let result = results.map_ok(|(result, decision)| report(&decision, result)).try_collect().await;
+        let mut shared = SharedBacklogs::default();
+        let reported = results.map_ok(|(result, decision)| report_if_final(&mut shared, decision, result, report));
+        let result = reported.try_collect().await;
+        shared.into_waiting().for_each(|(decision, outcome)| report(&decision, Ok(outcome)));
         self.finish().await;
         result
     }
@@ -203,6 +208,27 @@ impl Execution {
     pub(crate) async fn finish(self) {
         drop((self.executor, self.publisher, self.span));
         self.process.shut_down().await;
+    }
+}
+
+fn report_if_final(
+    shared: &mut SharedBacklogs<(Decision, trimtab_events::Outcome)>,
+    decision: Decision,
+    result: Executed,
+    report: &mut dyn FnMut(&Decision, Executed),
+) {
+    let Ok(outcome) = &result else { return report(&decision, result) };
+    let completed = match awaited_subject(&outcome.reasons) {
+        Some(awaited) => shared.add_waiting(&outcome.subject, awaited, (decision, outcome.clone())),
+        None => {
+            let is_done = outcome.status == Status::Done;
+            report(&decision, result);
+            if is_done { shared.add_done(&decision.subject) } else { Vec::new() }
+        }
+    };
+    for (decision, mut outcome) in completed {
+        complete(&mut outcome);
+        report(&decision, Ok(outcome));
     }
 }
 

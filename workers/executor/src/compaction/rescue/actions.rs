@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use futures::{StreamExt, stream};
 use trimtab_events::internal::bookies::BOOKIES;
+use trimtab_events::internal::shared_backlog::SHARED;
 use trimtab_events::{Decision, Outcome, Reason, Status, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Skipped;
@@ -256,6 +257,8 @@ impl Rescue<'_> {
                 Attempt::Fatal(stop.clone())
             }
             (None, Status::Done) => Attempt::Done,
+            // The last action on the backlog is in the same queue, and fails if that stays.
+            (None, Status::Pending) if has_reason(&outcome, SHARED) => Attempt::Done,
             (None, Status::Failed | Status::Skipped) if can_succeed && action.attempts < MAX_ATTEMPTS => {
                 action.shortages += u32::from(!in_window);
                 return Attempt::Repeat;

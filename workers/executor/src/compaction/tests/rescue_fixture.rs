@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::{FutureExt, LocalBoxFuture, ready};
+use trimtab_events::internal::shared_backlog::awaited_subject;
 use trimtab_events::{Decision, DiskReport, Outcome, Reason, Status, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::scans::Scans;
@@ -31,7 +32,7 @@ pub(super) struct RescueFixture {
     pub(super) action_time: Duration,
     /// What the status file of `b1` records.
     pub(super) by_request: bool,
-    /// The reasons of each action that is done.
+    /// The reasons of each action that succeeds.
     pub(super) reasons: Vec<Reason>,
     /// The last ledger to delete, and what it changes to before the first action.
     pub(super) last_ledger: Cell<[i64; 2]>,
@@ -145,7 +146,8 @@ impl RescueFixture {
             let log = |n| (format!("/d0/current/{size}0{n}.log").into(), (LOG_SIZE, Stage::Gc));
             bookie.logs.extend((0..GAIN / LOG_SIZE).map(log));
         }
-        Outcome { status: Status::Done, reasons: self.reasons.clone(), ..outcome }
+        let status = if awaited_subject(&self.reasons).is_some() { Status::Pending } else { Status::Done };
+        Outcome { status, reasons: self.reasons.clone(), ..outcome }
     }
 }
 

@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use trimtab_audit::internal::SharedActions;
 use trimtab_events::internal::count;
 use trimtab_events::{Status, Verdict};
-use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView};
+use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, search_active_segment};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::journal::{Journal, JournalError, Record};
 use trimtab_state::scans::Tally;
@@ -33,9 +34,12 @@ pub(super) async fn print_actions(journal: &Journal, scan: Uuid, tally: &Tally, 
 }
 
 async fn describe_largest(journal: &Journal, scan: &str, system: &Profile) -> Result<Vec<String>, JournalError> {
-    let mut largest = Vec::new();
+    let (mut largest, mut shared) = (Vec::new(), SharedActions::default());
     for action in journal.list_finished_actions(scan).await? {
         let outcome = journal.read_last_outcome(&action).await?;
+        for decision in outcome.as_ref().map(|record| shared.add(record)).unwrap_or_default() {
+            largest.extend(journal.read_last_outcome(&format!("{decision}/{scan}")).await?);
+        }
         largest.extend(outcome.filter(|record| OutcomeView(&record.body).status() == Status::Done.name()));
         largest.sort_by_cached_key(|record| (Reverse(OutcomeView(&record.body).freed_bytes()), record.subject.clone()));
         largest.truncate(LISTED);
@@ -43,7 +47,7 @@ async fn describe_largest(journal: &Journal, scan: &str, system: &Profile) -> Re
     // Only an intent has the number of messages. It is left out rather than searched for in the sealed segments.
     let mut messages = BTreeMap::new();
     if !largest.is_empty() {
-        journal.search_active_segment(scan, |record| {
+        search_active_segment(journal, scan, |record| {
             if let AuditEvent::Intent(intent) = AuditEvent::of(&record)
                 && intent.decision().scan().id() == Some(scan)
                 && largest.iter().any(|outcome| outcome.id == record.id)
