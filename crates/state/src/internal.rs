@@ -27,7 +27,7 @@ pub use self::memory::RememberedStore;
 pub use self::name_check::{NameCheck, check_name};
 pub use self::restore::{Accepted, Imported};
 pub use self::worker::{PausedWorker, Precondition};
-pub use crate::activity::history::with_scope;
+pub use crate::activity::history::{is_briefly_paused, with_scope};
 pub use crate::activity::in_flight::InFlight;
 pub use crate::activity::spelling::is_stored_spelling;
 pub use crate::activity::sweep::Sweep;

@@ -1,9 +1,9 @@
 //! Restores a subscriber's history and marks for revalidation.
 
-use trimtab_events::{Decision, Log, Mark, SubscriberCandidate, Verdict};
+use trimtab_events::{Decision, Evidence, Log, Mark, SubscriberCandidate, Verdict};
 use trimtab_policy::{narrow, reinstate};
 use trimtab_runtime::worker::Failure;
-use trimtab_state::internal::{discount_loads, is_stored_spelling};
+use trimtab_state::internal::{discount_loads, is_briefly_paused, is_stored_spelling};
 
 use crate::executor::Executor;
 
@@ -19,6 +19,7 @@ impl Executor {
         decision: &mut Decision,
     ) -> Result<(), Failure> {
         narrow(log, decision);
+        discount_pauses(log, decision);
         let activity = &self.parts.activity;
         activity.recall_marks(log).await?;
         let (is_pulsar, is_mark) = (matches!(log.log, Log::Pulsar(_)), decision.verdict == Verdict::Mark);
@@ -54,5 +55,22 @@ impl Executor {
         }
         reinstate(log, decision);
         Ok(())
+    }
+}
+
+/// The actions on a shared backlog overlap, and the pause that one sets must not block the others. That is safe for a
+/// reset or deletion, after which the server still keeps the messages of every other consumer.
+fn discount_pauses(log: &mut SubscriberCandidate, decision: &Decision) {
+    let (Verdict::Consume | Verdict::DeleteSubscription, Some(consume)) = (decision.verdict, &decision.consume) else {
+        return;
+    };
+    for other in consume.stale.iter().filter(|other| other.subscription != consume.subscription) {
+        if let Some(index) = log.subscribers.iter().position(|one| one.name == other.subscription)
+            && is_briefly_paused(log, index)
+            && let Log::JetStream(stream) = &mut log.log
+            && let Evidence::Present(consumer) = &mut stream.consumers[index]
+        {
+            consumer.paused_until_ms = None;
+        }
     }
 }

@@ -1,4 +1,5 @@
 //! Makes the actions on one Pulsar topic take turns, because each loads and unloads the topic under the others.
+//! So does a JetStream purge of a shared backlog, which pauses all its consumers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -8,6 +9,8 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use trimtab_events::names::partitioned_topic_of;
 use trimtab_events::{Candidate, Decision, Evidence, LastLedger, LedgerCandidate, Loaded, Verdict};
 use uuid::Uuid;
+
+use crate::verify::{is_on_stream, is_shared};
 
 #[derive(Default)]
 pub(crate) struct Turns {
@@ -56,8 +59,12 @@ fn topic_of(decision: &Decision) -> &str {
 impl Turns {
     /// Waits for the earlier actions on the topic. Plain trims of its partitions can share a turn.
     pub(crate) async fn wait(&self, decision: &Decision, is_exclusive: bool) -> Option<Turn> {
-        let topic = topic_of(decision).strip_prefix("persistent://")?;
-        let lock = self.lock_of(partitioned_topic_of(topic).unwrap_or(topic));
+        let (lock, is_exclusive) = if is_on_stream(decision) && is_shared(decision) {
+            (self.lock_of(topic_of(decision)), decision.verdict == Verdict::Purge)
+        } else {
+            let topic = topic_of(decision).strip_prefix("persistent://")?;
+            (self.lock_of(partitioned_topic_of(topic).unwrap_or(topic)), is_exclusive)
+        };
         Some(match is_exclusive {
             true => Turn::Exclusive { _guard: lock.write_owned().await },
             false => Turn::Shared { _guard: lock.read_owned().await },

@@ -27,7 +27,7 @@ pub(crate) fn is_on_stream(decision: &Decision) -> bool {
     matches!(Naming::split(&decision.subject).0, Some(Naming::JetStream))
 }
 
-fn is_shared(decision: &Decision) -> bool {
+pub(crate) fn is_shared(decision: &Decision) -> bool {
     decision.consume.as_ref().is_some_and(|consume| consume.stale.len() > 1)
 }
 

@@ -15,7 +15,7 @@ const WAITS_FOR: &str = "waits_for";
 pub fn shared_reason(log: &str, name: &str) -> Reason {
     Reason {
         rule: SHARED.into(),
-        says: format!("the backlog stays until an action releases it for {name:?}, which shares it"),
+        says: format!("the backlog was released, but {name:?} still held it; a later action on that one can free it"),
         inputs: [(WAITS_FOR.into(), subscriber_subject(log, name).into())].into(),
     }
 }

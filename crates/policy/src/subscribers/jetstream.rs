@@ -522,8 +522,10 @@ impl<'a> StreamInputs<'a> {
             }
         }
         let messages = self.held_up_to(candidate, reach).saturating_sub(in_flight);
+        // A consumer with a wider filter counts these messages too, wherever it is.
         let after = |other: &&&StaleConsumer<'a>| {
-            (other.consumer.floor, other.index) > (candidate.consumer.floor, candidate.index)
+            ((other.consumer.floor, other.index) > (candidate.consumer.floor, candidate.index)
+                || !covers(filters, &other.consumer.filters))
                 && covers(&other.consumer.filters, filters)
         };
         let next = moved.iter().filter(after).map(|other| other.consumer.floor).min();

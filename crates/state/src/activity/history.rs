@@ -23,7 +23,7 @@ use trimtab_events::{Evidence, History, Log, Mark, Subscriber, SubscriberCandida
 use trimtab_policy::{StoredProtections, holds, mutant};
 use trimtab_runtime::worker::Failure;
 
-use self::concurrent::is_briefly_paused;
+pub use self::concurrent::is_briefly_paused;
 use self::partial::PartialScan;
 pub use self::partial::with_scope;
 use super::notes::ActionNote;

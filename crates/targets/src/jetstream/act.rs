@@ -36,6 +36,7 @@ use super::purge;
 use super::readers::may_be_dead_letters;
 use super::release::Release;
 use super::responses::ConsumerInfo;
+use super::sharers::{find_blocker, read_sharers};
 use super::unanswered::Unanswered;
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
 use trimtab_target_api::internal::response_timeout;
@@ -118,6 +119,8 @@ struct Action<'a> {
     to: u64,
     /// The creation time of the stream on which the decision was based.
     created_ns: i64,
+    /// The stream's first sequence before the action.
+    first: u64,
     since: Instant,
 }
 
@@ -177,7 +180,8 @@ impl JetStreamAct {
         let evidence: Vec<Value> = consumers.iter().map(|consumer| consumer.info.evidence()).collect();
         record.record(json!({ "stream_created_ns": seen.1.created_ns, "consumers": evidence })).await?;
         self.notify_phase(ActionPhase::Checked).await;
-        let action = Action { decision, log: &consume.log, to, created_ns: seen.1.created_ns, since: Instant::now() };
+        let &JetStreamStream { created_ns, first, .. } = seen.1;
+        let action = Action { decision, log: &consume.log, to, created_ns, first, since: Instant::now() };
         let (mut effect, mut unanswered) = (Effect::default(), None);
         let done = match self.pause_all(&admin, &mut consumers).await {
             Ok(()) => self.probe_and_send(&admin, &mut consumers, &action, &mut effect, &mut unanswered).await,
@@ -242,6 +246,14 @@ impl JetStreamAct {
                     return Ok(());
                 }
             }
+        }
+        // A purge has watched its sharers too.
+        if action.decision.verdict != Verdict::Purge
+            && let Some(own) = consumers.first().and_then(|consumer| consumer.info.state())
+            && let Some(why) = find_blocker(&read_sharers(admin, action.decision, action.to).await, &own, action.first)
+        {
+            effect.skipped = Some(why);
+            return Ok(());
         }
         let mut guard = Some(self.stream_lock(action.log).lock().await);
         // Take the rate limit permits now, so that nothing waits between the final check and the request.

@@ -24,7 +24,7 @@ use trimtab_target_api::{Class, Permit, RateLimiter, Result, TargetError};
 pub(super) struct ConsumerAdmin<'a> {
     pub(super) account: &'a Account,
     pub(super) limiter: &'a RateLimiter,
-    stream: &'a str,
+    pub(super) stream: &'a str,
     connection: NatsConnection,
     pub(super) permit: &'a Permit,
     /// From the latest state of the stream or a consumer.

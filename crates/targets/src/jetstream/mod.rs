@@ -22,6 +22,7 @@ mod readers;
 mod release;
 mod responses;
 mod scope;
+mod sharers;
 mod sweep;
 mod unanswered;
 mod undo;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use trimtab_events::internal::large_deletion;
-use trimtab_events::subjects::covers;
 use trimtab_events::{Decision, JetStreamConsumer, JetStreamStream, Position, Verdict};
 use trimtab_target_api::internal::last_check::note_sharer;
 use trimtab_target_api::{Class, Effect, Result};
 
 use super::admin::ConsumerAdmin;
 use super::freed::{Freed, StreamSize, Waits};
+use super::sharers::{Sharer, read_sharers};
 use super::sweep::{self, Sweeper};
 
 /// A reset, deletion or purge that was sent.
@@ -31,30 +31,29 @@ impl Release<'_> {
         let deleted = self.state.as_ref().filter(|own| {
             self.decision.verdict == Verdict::DeleteSubscription && large_deletion::is_large(&self.before, own.floor)
         });
-        freed.measure(waits, || read_size(admin)).await;
-        let mut sharers = Vec::new();
-        if !freed.is_complete() && (deleted.is_some() || !freed.is_confirmed()) {
-            sharers = self.read_sharers(admin).await;
-        }
-        let is_held = |own| sharers.iter().any(|(_, other)| self.holds_backlog(other, own));
-        if let Some(own) = deleted.filter(|own| !freed.is_complete() && !is_held(own)) {
+        let sharers = read_sharers(admin, self.decision, self.end).await;
+        let holds_backlog =
+            |other: &Sharer| self.state.as_ref().is_some_and(|own| other.holds_backlog(own, self.before.first));
+        let is_held = self.decision.verdict != Verdict::Purge && sharers.iter().any(holds_backlog);
+        // The actions on the sharers wait for this one, and expire if that takes long.
+        let start = if is_held { Duration::ZERO } else { waits.start };
+        freed.measure(Waits { start, ..waits }, || read_size(admin)).await;
+        if let Some(own) = deleted.filter(|_| !freed.is_complete() && !is_held) {
             if let Err(e) = Box::pin(self.sweep(admin, own, &mut freed, effect)).await
                 && freed.messages < own.pending.saturating_add(own.ack_pending)
             {
                 effect.pending = true;
                 effect.notes.push(format!("the consumer is deleted, but its backlog may still be stored: {e}"));
             }
-        } else if !freed.is_confirmed() && sharers.is_empty() {
+        } else if !freed.is_confirmed() && (sharers.is_empty() || self.decision.verdict == Verdict::Purge) {
             // A replicated stream removes messages after the response.
             freed.measure(Waits { start: Waits::LARGE.start, ..waits }, || read_size(admin)).await;
         }
         effect.freed_bytes = freed.bytes;
         // A consumer that is further behind can free messages of its own and leave this backlog.
-        let nearest = sharers.iter().max_by_key(|(_, other)| {
-            (self.state.as_ref().is_some_and(|own| self.holds_backlog(other, own)), other.floor)
-        });
+        let nearest = sharers.iter().max_by_key(|other| (holds_backlog(other), other.state.floor));
         let note = match (freed.doubt(), nearest) {
-            (Some(_), Some((name, _))) if !effect.pending => {
+            (Some(_), Some(Sharer { name, .. })) if !effect.pending => {
                 effect.pending = true;
                 return note_sharer(admin.permit, name);
             }
@@ -68,24 +67,6 @@ impl Release<'_> {
             (None, _) => return,
         };
         effect.notes.push(note);
-    }
-
-    /// Whether `other` needs the whole backlog of `own`.
-    fn holds_backlog(&self, other: &JetStreamConsumer, own: &JetStreamConsumer) -> bool {
-        other.floor <= own.floor.max(self.before.first.saturating_sub(1)) && covers(&other.filters, &own.filters)
-    }
-
-    /// The other stale consumers of the decision that still hold released messages.
-    async fn read_sharers(&self, admin: &ConsumerAdmin<'_>) -> Vec<(String, JetStreamConsumer)> {
-        let mut sharers = Vec::new();
-        let Some(consume) = &self.decision.consume else { return sharers };
-        for stale in consume.stale.iter().filter(|stale| stale.subscription != consume.subscription) {
-            admin.limiter.acquire().await;
-            let state = admin.info(&stale.subscription).await.ok().flatten().and_then(|info| info.state());
-            let state = state.filter(|state| state.holds() && state.floor < self.end);
-            sharers.extend(state.map(|state| (stale.subscription.clone(), state)));
-        }
-        sharers
     }
 
     /// Removes the backlog that a large deletion has left.

@@ -14,6 +14,7 @@ mod read_only;
 mod readers;
 mod returning_clients;
 mod scenario;
+mod shared_backlogs;
 mod twins;
 mod unanswered;
 mod undo;

@@ -163,7 +163,8 @@ pub fn trims_and_moves_keep_each_other_and_the_idle_time(web: &str, source: &[&s
     if !source.contains(&web) {
         put_expiry_after_first_move(&moves);
     }
-    let _ = cli.try_apply(&moves).1.exits(0);
+    let applied = cli.try_apply(&moves).1.exits(0);
+    assert!(applied.out.contains("a later action has freed the shared backlog"), "{applied:?}");
 
     // These loads close only empty ledgers.
     for _ in 0..2 {

@@ -12,7 +12,7 @@ const BRIEF_PAUSE_MS: i64 = 35_000;
 
 /// Whether a JetStream consumer has a backlog, and a pause that an action can have set. The server does not record who
 /// paused it, and the executor may have crashed.
-pub(super) fn is_briefly_paused(log: &SubscriberCandidate, index: usize) -> bool {
+pub fn is_briefly_paused(log: &SubscriberCandidate, index: usize) -> bool {
     let Log::JetStream(stream) = &log.log else { return false };
     let Some(consumer) = stream.consumers.get(index).and_then(|state| state.present()) else { return false };
     let read_ms = log.subscribers[index].seen.modified_ms;

@@ -65,7 +65,7 @@ fn describe(outcome: &Record, messages: Option<String>, system: &Profile) -> Str
         Ok(Verdict::ExpireThenTrim) => "Expired and trimmed",
         Ok(Verdict::StartClock) => "Started the retention time of",
         Ok(Verdict::Mark) => "Marked",
-        Ok(Verdict::Consume) => "Skipped the backlog of",
+        Ok(Verdict::Consume) => "Released the backlog of",
         Ok(Verdict::DeleteSubscription | Verdict::DeleteOrphan) => "Deleted",
         Ok(Verdict::Purge) => "Purged",
         _ => "Changed",
