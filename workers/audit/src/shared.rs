@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_events::Status;
-use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subject};
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subjects};
 use trimtab_runtime::internal::audit::AuditEvent;
 use trimtab_runtime::journal::Record;
 
@@ -18,8 +18,8 @@ impl SharedActions {
         let (backlogs, complete) = self.0.entry(event.scan().unwrap_or_default().to_owned()).or_default();
         let decisions = if outcome.status() == Status::Done.name() {
             backlogs.add_done(&record.subject)
-        } else if let Some(awaited) = awaited_subject(&outcome.reasons()) {
-            backlogs.add_waiting(&record.subject, awaited, record.id.clone())
+        } else if let Some(awaited) = awaited_subjects(&outcome.reasons()) {
+            backlogs.add_waiting(&record.subject, &awaited, record.id.clone())
         } else {
             Vec::new()
         };

@@ -14,7 +14,7 @@ use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::Conclusion;
 use crate::executor::Executor;
 use crate::verify::{
-    excess_reason, freed_ledgers, is_on_stream, name_sharer, state_if_deleted, state_of, verify_action,
+    excess_reason, freed_ledgers, is_on_stream, name_sharers, state_if_deleted, state_of, verify_action,
 };
 
 impl Executor {
@@ -81,7 +81,7 @@ impl Executor {
         let current = observed.as_ref().ok().and_then(Option::as_ref);
         let current = current.filter(|_| result.is_err() || !is_on_stream(decision));
         let mut conclusion = verify_action(decision, before, result, after);
-        name_sharer(decision, current, last_check.sharer().as_deref(), &mut conclusion);
+        name_sharers(decision, current, last_check.sharers(), &mut conclusion);
         let (gone, _) = freed_ledgers(conclusion.before.as_ref(), conclusion.after.as_ref());
         self.turns.record_freed(decision, &gone);
         let may_have_acted = conclusion.status != Status::Skipped || last_check.has_sent();

@@ -7,7 +7,7 @@ use trimtab_runtime::internal::audit::{IntentView, OutcomeView};
 
 /// Identifies an action. The same decision in a later scan is a different action.
 pub(crate) fn action_key(decision: &Decision) -> String {
-    format!("{}/{}", decision.id, decision.scan.id)
+    trimtab_runtime::internal::audit::key_of_action(decision.id, decision.scan.id)
 }
 
 /// An intent, written before an action starts.

@@ -19,7 +19,7 @@ use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::revalidate::with_protections;
 use crate::verify::{
-    NOTHING_FREED, VERIFIED_LATER, freed_ledgers, name_sharer, state_if_deleted, state_of, status_after_restart,
+    NOTHING_FREED, VERIFIED_LATER, freed_ledgers, name_sharers, state_if_deleted, state_of, status_after_restart,
 };
 
 const LEFT_LOADED: &str = "the topic may still be loaded, because a request to unload it could expose kept data; \
@@ -139,7 +139,7 @@ impl Executor {
             reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
         let mut conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes, storage };
-        name_sharer(&decision, seen.as_ref(), None, &mut conclusion);
+        name_sharers(&decision, seen.as_ref(), Vec::new(), &mut conclusion);
         self.finish_action(&decision, conclusion, decision.decided_ms, publisher).await
     }
 }

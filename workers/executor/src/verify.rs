@@ -46,25 +46,30 @@ fn has_freed_nothing(decision: &Decision, before: &TopicState, after: &TopicStat
         }
 }
 
-/// Names the stale subscriber that a pending action waits for. `seen` is the log after the action, and `reported` the
-/// subscriber that the target has named.
-pub(crate) fn name_sharer(
+/// Names the stale subscribers that a pending action waits for. `seen` is the log after the action, and `reported` the
+/// subscribers that the target has named.
+pub(crate) fn name_sharers(
     decision: &Decision,
     seen: Option<&Candidate>,
-    reported: Option<&str>,
+    reported: Vec<String>,
     conclusion: &mut Conclusion,
 ) {
     let (Some(consume), Some(after)) = (&decision.consume, &conclusion.after) else { return };
     let find = || {
         let Candidate::Subscriber(log) = seen.filter(|_| shows_effect(decision, None, after))? else { return None };
         let others = consume.stale.iter().filter_map(|one| Some((log.position(&one.subscription)?, &one.subscription)));
+        let behind = others.filter(|(at, _)| *at < consume.to);
+        if is_on_stream(decision) {
+            // With different filters, one consumer can free messages of its own and leave this backlog.
+            return Some(behind.map(|(_, name)| name.clone()).collect());
+        }
         // A subscriber that is further behind can free ledgers of its own and leave this backlog.
-        let nearest =
-            others.filter(|(at, _)| *at < consume.to).max_by_key(|(at, _)| (at.ledger <= consume.from.ledger, *at));
-        nearest.map(|(_, name)| name.as_str())
+        let nearest = behind.max_by_key(|(at, _)| (at.ledger <= consume.from.ledger, *at));
+        nearest.map(|(_, name)| vec![name.clone()])
     };
-    if let Some(name) = reported.or_else(find).filter(|_| conclusion.status == Status::Pending) {
-        conclusion.reasons.insert(0, shared_reason(&consume.log, name));
+    if conclusion.status == Status::Pending {
+        let names = if reported.is_empty() { find().unwrap_or_default() } else { reported };
+        conclusion.reasons.splice(..0, names.iter().map(|name| shared_reason(&consume.log, name)));
     }
 }
 

@@ -1,5 +1,5 @@
 //! Stale subscribers that share a backlog free it only with the last of their actions. Each earlier outcome is `pending`
-//! and names a subscriber that remains. It counts as done once the action of its scan on that subscriber does.
+//! and names subscribers that remain. It counts as done once the actions of its scan on all of them do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Outcome, Reason, Status, key_of, split_subscriber, subscriber_subject};
 
 /// The reason code of an outcome that waits for another action.
-pub const SHARED: &str = "shared";
+const SHARED: &str = "shared";
 const WAITS_FOR: &str = "waits_for";
 
 /// The reason for an action that has freed nothing because of the stale subscriber `name` of `log`.
@@ -20,31 +20,35 @@ pub fn shared_reason(log: &str, name: &str) -> Reason {
     }
 }
 
-/// The canonical name of the subscriber whose action an outcome waits for.
-pub fn awaited_subject(reasons: &[Reason]) -> Option<&str> {
-    reasons.iter().find(|reason| reason.rule == SHARED)?.inputs.get(WAITS_FOR).map(AsRef::as_ref)
+/// The canonical names of the subscribers whose actions an outcome waits for, if there are any.
+pub fn awaited_subjects(reasons: &[Reason]) -> Option<Vec<&str>> {
+    let shared = reasons.iter().filter(|reason| reason.rule == SHARED);
+    let subjects: Vec<&str> = shared.filter_map(|reason| reason.inputs.get(WAITS_FOR)).map(AsRef::as_ref).collect();
+    (!subjects.is_empty()).then_some(subjects)
 }
 
 /// Turns a waiting outcome into its final one.
 pub fn complete(outcome: &mut Outcome) {
     outcome.status = Status::Done;
-    for reason in outcome.reasons.iter_mut().filter(|reason| reason.rule == SHARED) {
-        let says = "a later action has freed the shared backlog".to_owned();
-        *reason = Reason { rule: "together".into(), says, inputs: BTreeMap::new() };
-    }
+    outcome.reasons.retain(|reason| reason.rule != SHARED);
+    let says = "a later action has freed the shared backlog".to_owned();
+    outcome.reasons.insert(0, Reason { rule: "together".into(), says, inputs: BTreeMap::new() });
 }
 
 /// Pairs the outcomes of one scan, which can arrive in any order. Subjects are hashed, because a tally stores this.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SharedBacklogs<T> {
     done: BTreeSet<String>,
-    /// The waiting subjects and their values, by the subject that they wait for.
+    /// The waiting subjects and their values, by one subject that they wait for.
     waiting: BTreeMap<String, Vec<(String, T)>>,
+    /// The other subjects that a waiting subject waits for.
+    #[serde(default)]
+    also_awaited: BTreeMap<String, Vec<String>>,
 }
 
 impl<T> Default for SharedBacklogs<T> {
     fn default() -> Self {
-        SharedBacklogs { done: BTreeSet::new(), waiting: BTreeMap::new() }
+        SharedBacklogs { done: BTreeSet::new(), waiting: BTreeMap::new(), also_awaited: BTreeMap::new() }
     }
 }
 
@@ -58,16 +62,18 @@ impl<T> SharedBacklogs<T> {
         split_subscriber(subject).map(|_| self.finish(hash(subject))).unwrap_or_default()
     }
 
-    /// Adds an action that waits for the one on `awaited`, and returns the values of those that are now complete.
-    pub fn add_waiting(&mut self, subject: &str, awaited: &str, value: T) -> Vec<T> {
-        let awaited = hash(awaited);
-        self.waiting.entry(awaited.clone()).or_default().push((hash(subject), value));
-        if self.done.contains(&awaited) { self.finish(awaited) } else { Vec::new() }
+    /// Adds an action that waits for those on `awaited`, and returns the values of those that are now complete.
+    pub fn add_waiting(&mut self, subject: &str, awaited: &[&str], value: T) -> Vec<T> {
+        let subject = hash(subject);
+        self.also_awaited.insert(subject.clone(), awaited.iter().copied().map(hash).collect());
+        let Some((subject, value)) = self.await_next(subject, value) else { return Vec::new() };
+        std::iter::once(value).chain(self.finish(subject)).collect()
     }
 
     /// Adds other outcomes of the scan, and returns the values of the actions that are now complete.
     pub fn merge(&mut self, other: SharedBacklogs<T>) -> Vec<T> {
         self.done.extend(other.done);
+        self.also_awaited.extend(other.also_awaited);
         other.waiting.into_iter().for_each(|(awaited, all)| self.waiting.entry(awaited).or_default().extend(all));
         let finished = Vec::from_iter(self.waiting.keys().filter(|awaited| self.done.contains(*awaited)).cloned());
         finished.into_iter().flat_map(|awaited| self.finish(awaited)).collect()
@@ -78,16 +84,34 @@ impl<T> SharedBacklogs<T> {
         self.waiting.into_values().flatten().map(|(_, value)| value)
     }
 
+    /// Whether an action still waits.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Whether no action on a subscriber was added.
     pub fn is_empty(&self) -> bool {
         self.done.is_empty() && self.waiting.is_empty()
     }
 
+    /// Files an action under a subject that it still waits for, or returns it if there is none.
+    fn await_next(&mut self, subject: String, value: T) -> Option<(String, T)> {
+        let mut awaited = self.also_awaited.remove(&subject).unwrap_or_default();
+        awaited.retain(|other| !self.done.contains(other));
+        let Some(next) = awaited.pop() else { return Some((subject, value)) };
+        if !awaited.is_empty() {
+            self.also_awaited.insert(subject.clone(), awaited);
+        }
+        self.waiting.entry(next).or_default().push((subject, value));
+        None
+    }
+
     fn finish(&mut self, subject: String) -> Vec<T> {
         let mut found = (vec![subject], Vec::new());
         while let Some(subject) = found.0.pop() {
-            found.extend(self.waiting.remove(&subject).unwrap_or_default());
+            let waiting = self.waiting.remove(&subject).unwrap_or_default();
             self.done.insert(subject);
+            found.extend(waiting.into_iter().filter_map(|(subject, value)| self.await_next(subject, value)));
         }
         found.1
     }
@@ -100,15 +124,16 @@ mod tests {
     #[test]
     fn only_a_chain_that_ends_in_a_done_action_is_complete() {
         let subject = |name| subscriber_subject("jetstream://a/s", name);
-        let mut actions = [("a", "b"), ("b", "c"), ("c", ""), ("d", "skipped"), ("e", "f"), ("f", "e")];
+        let mut actions = [("a", "b c"), ("b", "c"), ("c", ""), ("d", "b skipped c"), ("e", "f"), ("f", "e")];
         for parts_by_bit in 0..64 {
             actions.rotate_left(1);
             let (mut parts, mut complete) = ([(); 2].map(|()| SharedBacklogs::default()), Vec::new());
             for (at, (name, awaited)) in actions.into_iter().enumerate() {
                 let part = &mut parts[(parts_by_bit >> at) & 1];
+                let subjects = Vec::from_iter(awaited.split(' ').map(subject));
                 complete.extend(match awaited {
                     "" => part.add_done(&subject(name)),
-                    _ => part.add_waiting(&subject(name), &subject(awaited), name),
+                    _ => part.add_waiting(&subject(name), &Vec::from_iter(subjects.iter().map(String::as_str)), name),
                 });
             }
             let [mut all, other] = parts;

@@ -12,6 +12,11 @@ use trimtab_events::{Outcome, Reason, Verdict};
 
 use crate::journal::{Record, RecordKind};
 
+/// Identifies one execution of a decision in the audit log.
+pub fn key_of_action(decision: impl std::fmt::Display, scan: impl std::fmt::Display) -> String {
+    format!("{decision}/{scan}")
+}
+
 /// The body of a record.
 #[derive(Debug, Clone, Copy)]
 #[allow(missing_docs, reason = "`RecordKind` describes the variants")]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trimtab_events::internal::bookies::BOOKIES;
 use trimtab_events::internal::count;
-use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subject};
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subjects};
 use trimtab_events::{Outcome, Status, StorageTotals, Verdict, key_of, shard_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Skipped;
@@ -137,8 +137,8 @@ impl TallyPart {
         }
         if outcome.status == Status::Done {
             tally.complete(self.shared.add_done(&outcome.subject).len());
-        } else if let Some(awaited) = awaited_subject(&outcome.reasons) {
-            tally.complete(self.shared.add_waiting(&outcome.subject, awaited, ()).len());
+        } else if let Some(awaited) = awaited_subjects(&outcome.reasons) {
+            tally.complete(self.shared.add_waiting(&outcome.subject, &awaited, ()).len());
         } else if tally.problems.len() < TALLY_PROBLEMS {
             let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
             tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));

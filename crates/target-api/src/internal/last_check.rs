@@ -91,7 +91,7 @@ struct State {
     refusal: Option<Skipped>,
     had_clients: bool,
     result: Option<Box<LedgerCandidate>>,
-    sharer: Option<String>,
+    sharers: Vec<String>,
 }
 
 /// The last check of one action. After one refusal, it refuses every further request.
@@ -168,9 +168,9 @@ impl LastCheck {
         state.result.take().filter(|_| !state.had_clients)
     }
 
-    /// The name from [`note_sharer`].
-    pub fn sharer(&self) -> Option<String> {
-        self.state.lock().sharer.clone()
+    /// The names from [`note_sharers`].
+    pub fn sharers(&self) -> Vec<String> {
+        self.state.lock().sharers.clone()
     }
 
     /// Whether the server may have executed a request of the action.
@@ -233,10 +233,10 @@ pub fn note_result(permit: &Permit, topic: LedgerCandidate) {
     }
 }
 
-/// Notes that the action is pending only because this stale subscriber still holds the released messages.
-pub fn note_sharer(permit: &Permit, name: &str) {
+/// Notes that the action is pending only because these stale subscribers still hold the released messages.
+pub fn note_sharers(permit: &Permit, names: Vec<String>) {
     if let Some(last) = &permit.0 {
-        last.state.lock().sharer = Some(name.to_owned());
+        last.state.lock().sharers = names;
     }
 }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use trimtab_events::internal::large_deletion;
+use trimtab_events::subjects::overlap;
 use trimtab_events::{Decision, JetStreamConsumer, JetStreamStream, Position, Verdict};
-use trimtab_target_api::internal::last_check::note_sharer;
+use trimtab_target_api::internal::last_check::note_sharers;
 use trimtab_target_api::{Class, Effect, Result};
 
 use super::admin::ConsumerAdmin;
 use super::freed::{Freed, StreamSize, Waits};
-use super::sharers::{Sharer, read_sharers};
+use super::sharers::{Sharer, choose_awaited, read_sharers};
 use super::sweep::{self, Sweeper};
 
 /// A reset, deletion or purge that was sent.
@@ -31,7 +32,8 @@ impl Release<'_> {
         let deleted = self.state.as_ref().filter(|own| {
             self.decision.verdict == Verdict::DeleteSubscription && large_deletion::is_large(&self.before, own.floor)
         });
-        let sharers = read_sharers(admin, self.decision, self.end).await;
+        let mut sharers = read_sharers(admin, self.decision, self.end).await;
+        sharers.retain(|other| self.state.as_ref().is_some_and(|own| overlap(&own.filters, &other.state.filters)));
         let holds_backlog =
             |other: &Sharer| self.state.as_ref().is_some_and(|own| other.holds_backlog(own, self.before.first));
         let is_held = self.decision.verdict != Verdict::Purge && sharers.iter().any(holds_backlog);
@@ -50,12 +52,10 @@ impl Release<'_> {
             freed.measure(Waits { start: Waits::LARGE.start, ..waits }, || read_size(admin)).await;
         }
         effect.freed_bytes = freed.bytes;
-        // A consumer that is further behind can free messages of its own and leave this backlog.
-        let nearest = sharers.iter().max_by_key(|other| (holds_backlog(other), other.state.floor));
-        let note = match (freed.doubt(), nearest) {
-            (Some(_), Some(Sharer { name, .. })) if !effect.pending => {
+        let note = match (freed.doubt(), &self.state) {
+            (Some(_), Some(own)) if !effect.pending && !sharers.is_empty() => {
                 effect.pending = true;
-                return note_sharer(admin.permit, name);
+                return note_sharers(admin.permit, choose_awaited(&sharers, own, self.before.first));
             }
             (Some(doubt), _) => {
                 effect.pending = true;

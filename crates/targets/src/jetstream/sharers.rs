@@ -1,5 +1,7 @@
 //! Reads the other stale consumers of an action, which share its backlog.
 
+use std::collections::BTreeSet;
+
 use trimtab_events::subjects::covers;
 use trimtab_events::{Decision, Evidence, JetStreamConsumer};
 use trimtab_target_api::Skipped;
@@ -20,8 +22,26 @@ pub(super) struct Sharer {
 impl Sharer {
     /// Whether it needs the whole backlog of `own`, in a stream that starts at `first`.
     pub(super) fn holds_backlog(&self, own: &JetStreamConsumer, first: u64) -> bool {
-        self.state.floor <= own.floor.max(first.saturating_sub(1)) && covers(&self.state.filters, &own.filters)
+        self.is_as_far_behind(own, first) && covers(&self.state.filters, &own.filters)
     }
+
+    fn is_as_far_behind(&self, own: &JetStreamConsumer, first: u64) -> bool {
+        self.state.floor <= own.floor.max(first.saturating_sub(1))
+    }
+}
+
+/// The sharers that the action on `own` waits for: the nearest one for each list of filters. A consumer that has other
+/// filters, or is further behind, can free messages of its own and leave this backlog.
+pub(super) fn choose_awaited(sharers: &[Sharer], own: &JetStreamConsumer, first: u64) -> Vec<String> {
+    let mut sorted = Vec::from_iter(sharers);
+    sorted.sort_by_key(|other| (other.is_as_far_behind(own, first), other.state.floor));
+    let mut filters = BTreeSet::new();
+    sorted
+        .into_iter()
+        .rev()
+        .filter(|other| filters.insert(&other.state.filters))
+        .map(|other| other.name.clone())
+        .collect()
 }
 
 /// The sharers up to the sequence `end`, without those that cannot be read.

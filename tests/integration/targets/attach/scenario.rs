@@ -133,9 +133,15 @@ pub(crate) fn stale_subscription_is_marked_and_moved(rig: &Arc<PulsarRig>) {
 
     // The grace period must end.
     let_pass(Duration::from_secs(4));
-    operator.run();
+    let ran = operator.run();
     let listed = run(folder.path(), &["protect", "--list"]).exits(0);
-    assert!(!listed.out.contains(&late), "the mark was not cleared: {}", listed.out);
+    assert!(
+        !listed.out.contains(&late),
+        "the mark was not cleared: {ran:?}\n{:?}\n{:?}\n{}",
+        operator.verdicts(&late),
+        fixture.cursor("acme/s/late", "s").map(|cursor| cursor.info),
+        operator.plan()
+    );
     let verdicts = operator.verdicts(&gone);
     assert_eq!(verdicts.last(), Some(&("consume".to_owned(), "done".to_owned())), "{verdicts:?}");
     // The last ledger is kept, with the subscription's remaining backlog.

@@ -4,9 +4,43 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 use trimtab_policy::Action;
 use trimtab_targets::jetstream::ActionPhase;
+use trimtab_tests::trimtab::CommandOutput;
 
 use super::fixture::{FAST_TIMES, Fixture, consumer, decide, with_hook};
 use super::operator::{Operator, STALE, rule};
+
+/// Applies the plan's actions on these consumers of the stream `planned`.
+fn apply_only(operator: &Operator, names: &[&str]) -> CommandOutput {
+    let mut plan: Value = serde_json::from_slice(&std::fs::read(operator.file("plan.json")).unwrap()).unwrap();
+    plan["items"].as_array_mut().unwrap().retain(|item| {
+        names.iter().any(|name| item["subject"] == format!("jetstream://$G/planned?subscription={name}"))
+    });
+    std::fs::write(operator.file("part.json"), plan.to_string()).unwrap();
+    operator.run(&["apply", &operator.file("part.json")])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn sharer_that_frees_only_its_other_subjects_completes_no_action() {
+    let fixture = Fixture::new().await;
+    fixture.stream("planned", json!({})).await;
+    fixture.consumer("planned", "stale1", json!({ "filter_subject": "planned.a" })).await;
+    for (name, own) in [("stale2", "planned.b"), ("stale3", "planned.c")] {
+        fixture.consumer("planned", name, json!({ "filter_subjects": ["planned.a", own] })).await;
+    }
+    for subject in ["planned.a", "planned.b", "planned.c"] {
+        fixture.publish(subject, 10).await;
+    }
+    let operator = Operator::new(&fixture, &[rule("*", &format!("{STALE}action = \"delete\""))]);
+    operator.plan().await;
+    for (name, exit, stored, first) in
+        [("stale1", 4, 30, "pending"), ("stale3", 0, 20, "pending"), ("stale2", 0, 0, "done")]
+    {
+        apply_only(&operator, &[name]).exits(exit);
+        let action = operator.audit().into_iter().find(|one| one["subject"].as_str().unwrap().ends_with("stale1"));
+        assert_eq!((fixture.stream_state("planned").await.0, action.unwrap()["status"].take()), (stored, json!(first)));
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
@@ -21,21 +55,13 @@ async fn action_on_a_shared_backlog_is_done_only_once_that_is_freed() {
     }
     let operator = Operator::new(&fixture, &[rule("*", &format!("{STALE}action = \"delete\""))]);
     operator.plan().await;
-    let apply = |names: &[&str]| {
-        let mut plan: Value = serde_json::from_slice(&std::fs::read(operator.file("plan.json")).unwrap()).unwrap();
-        plan["items"].as_array_mut().unwrap().retain(|item| {
-            names.iter().any(|name| item["subject"] == format!("jetstream://$G/planned?subscription={name}"))
-        });
-        std::fs::write(operator.file("part.json"), plan.to_string()).unwrap();
-        operator.run(&["apply", &operator.file("part.json")])
-    };
     let statuses = || Vec::from_iter(operator.audit().into_iter().map(|mut action| action["status"].take()));
 
-    let first = apply(&["stale1"]).exits(4);
+    let first = apply_only(&operator, &["stale1"]).exits(4);
     assert!(first.out.contains("0 done, 1 pending") && first.out.contains("still held it"), "{first:?}");
     assert_eq!((fixture.stream_state("planned").await.0, statuses()), (10, vec![json!("pending")]));
 
-    let rest = apply(&["stale2", "stale3"]).exits(0);
+    let rest = apply_only(&operator, &["stale2", "stale3"]).exits(0);
     assert!(rest.out.contains("2 done, 0 pending"), "{rest:?}");
     let ran = operator.run(&["run", "--apply"]).exits(0);
     assert!(ran.out.contains("3 done; freed") && ran.out.matches("Deleted ").count() == 3, "{ran:?}");

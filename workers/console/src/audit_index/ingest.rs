@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use rusqlite::{Connection, OptionalExtension, Params, params};
 use trimtab_events::STORAGE;
-use trimtab_events::internal::shared_backlog::awaited_subject;
-use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, RecoveryView, kind_name, received_of, target_of};
+use trimtab_events::internal::shared_backlog::awaited_subjects;
+use trimtab_runtime::internal::audit::{
+    AuditEvent, OutcomeView, RecoveryView, key_of_action, kind_name, received_of, target_of,
+};
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
@@ -28,12 +30,15 @@ pub(super) const TABLES: &str = "
         id INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, begun_ms INTEGER NOT NULL, at_ms INTEGER NOT NULL, subject TEXT NOT NULL,
         decision TEXT NOT NULL, scan TEXT NOT NULL, verdict TEXT NOT NULL, status TEXT NOT NULL, ledgers INTEGER NOT NULL,
         bytes INTEGER, predicted INTEGER, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL,
-        target TEXT NOT NULL, awaited TEXT
+        target TEXT NOT NULL
     );
-    CREATE INDEX waiting ON acts (scan, awaited) WHERE awaited IS NOT NULL;
     CREATE INDEX by_scan ON acts (scan, subject);
     CREATE INDEX newest ON acts (at_ms, id);
     CREATE INDEX newest_of_target ON acts (target, at_ms, id);
+    -- The subjects that an action on a shared backlog still waits for.
+    CREATE TABLE waits (key TEXT NOT NULL, scan TEXT NOT NULL, awaited TEXT NOT NULL);
+    CREATE INDEX by_waiter ON waits (key);
+    CREATE INDEX by_awaited ON waits (scan, awaited);
     CREATE TABLE scan_targets (target TEXT NOT NULL, scan TEXT NOT NULL, PRIMARY KEY (target, scan)) WITHOUT ROWID;
     -- The outcomes of each scan, by status.
     CREATE TABLE came (
@@ -107,34 +112,52 @@ pub(super) fn index_record(
         AuditEvent::Recovery(recovery) => return insert_recovery(db, *at_ms, recovery).map(|_| Vec::new()),
         _ => return Ok(Vec::new()),
     };
-    let key = format!("{id}/{scan}");
+    let key = key_of_action(id, scan);
     let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
                VALUES (?1, coalesce(?2, ?3), ?3, ?4, ?5, ?6, ?7, 'under way', 0, NULL, ?8, ?9, '', '', ?10) ON CONFLICT (key) DO NOTHING";
     execute(db, sql, params![key, begun_ms, at_ms, subject, id, scan, verdict, predicted, trace_id, target])?;
     let mut keys = BTreeSet::from([key.clone()]);
     if let AuditEvent::Outcome(outcome) = event {
         finish_action(db, &key, record, outcome)?;
-        keys.extend(complete_waiting(db, &key, scan).map_err(index_failure)?);
+        keys.extend(complete_waiting(db, &key, scan, subject, outcome).map_err(index_failure)?);
     }
     let query = db.prepare_cached(&format!("SELECT {ACTION_COLUMNS} FROM acts WHERE key = ?1"));
     let mut query = query.map_err(index_failure)?;
     keys.iter().map(|key| query.query_row([key], read_action).map_err(index_failure)).collect()
 }
 
-/// Marks as done the actions whose shared backlog is now known to be freed, and returns their keys. The outcome of `key`
-/// can arrive after the one that it waits for.
-fn complete_waiting(db: &Connection, key: &str, scan: &str) -> rusqlite::Result<Vec<String>> {
-    let sql = "SELECT subject FROM acts WHERE scan = ?2 AND status = 'done' \
-               AND subject = (SELECT coalesce(awaited, subject) FROM acts WHERE key = ?1)";
-    let done: Option<String> = db.prepare_cached(sql)?.query_row([key, scan], |row| row.get(0)).optional()?;
-    let (mut subjects, mut keys) = (Vec::from_iter(done), Vec::new());
-    let sql = "UPDATE acts SET status = 'done', why = '', awaited = NULL WHERE scan = ?1 AND awaited = ?2 \
-               RETURNING subject, key";
-    while let Some(done) = subjects.pop() {
-        for row in db.prepare_cached(sql)?.query_map([scan, &done], |row| row.try_into())? {
-            let (subject, key) = row?;
-            subjects.push(subject);
-            keys.push(key);
+/// Marks as done the actions whose shared backlog the outcome of `key` shows to be freed, and returns their keys.
+/// `SharedBacklogs` has the same rule, but would hold every scan of the audit log in memory.
+fn complete_waiting(
+    db: &Connection,
+    key: &str,
+    scan: &str,
+    subject: &str,
+    outcome: OutcomeView<'_>,
+) -> rusqlite::Result<Vec<String>> {
+    let (mut subjects, mut keys) = (vec![subject.to_owned()], Vec::new());
+    db.prepare_cached("DELETE FROM waits WHERE key = ?1")?.execute([key])?;
+    for awaited in awaited_subjects(&outcome.reasons()).unwrap_or_default() {
+        db.prepare_cached("INSERT INTO waits VALUES (?1, ?2, ?3)")?.execute([key, scan, awaited])?;
+        // Its outcome can have arrived already.
+        subjects.push(awaited.to_owned());
+    }
+    let mut end_waits = db.prepare_cached(
+        "DELETE FROM waits WHERE scan = ?1 AND awaited = ?2 \
+         AND EXISTS (SELECT 1 FROM acts WHERE scan = ?1 AND subject = ?2 AND status = 'done') RETURNING key",
+    )?;
+    let mut complete = db.prepare_cached(
+        "UPDATE acts SET status = 'done', why = '' WHERE key = ?1 \
+         AND NOT EXISTS (SELECT 1 FROM waits WHERE key = ?1) RETURNING subject",
+    )?;
+    while let Some(subject) = subjects.pop() {
+        let waiters: Vec<String> =
+            end_waits.query_map([scan, &subject], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        for key in waiters {
+            if let Some(subject) = complete.query_row([&key], |row| row.get(0)).optional()? {
+                subjects.push(subject);
+                keys.push(key);
+            }
         }
     }
     Ok(keys)
@@ -145,9 +168,8 @@ fn finish_action(db: &Connection, key: &str, record: &Record, outcome: OutcomeVi
     let why = reasons.first().filter(|reason| reason.rule != STORAGE).map_or("", |reason| &reason.says);
     let (status, ledgers, bytes) = (outcome.status(), outcome.freed_count() as i64, outcome.measured_bytes(&reasons));
     let sql = "UPDATE acts SET at_ms = ?2, status = ?3, ledgers = ?4, bytes = ?5, executor = ?6, why = ?7, \
-               trace = max(trace, ?8), awaited = ?9 WHERE key = ?1";
-    let (executor, awaited) = (outcome.executor(), awaited_subject(&reasons));
-    execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, executor, why, record.trace_id, awaited])
+               trace = max(trace, ?8) WHERE key = ?1";
+    execute(db, sql, params![key, record.at_ms, status, ledgers, bytes, outcome.executor(), why, record.trace_id])
 }
 
 fn insert_recovery(db: &Connection, at_ms: i64, recovery: RecoveryView<'_>) -> Result<usize, Failure> {
@@ -177,15 +199,15 @@ mod tests {
     use crate::audit_index::queries::read_outcomes;
 
     #[test]
-    fn waiting_action_is_done_with_the_one_that_it_waits_for() {
-        let mut actions = [("a", Some("b")), ("b", Some("c")), ("c", None), ("d", Some("skipped"))];
+    fn waiting_action_is_done_with_all_that_it_waits_for() {
+        let mut actions = [("a", "b c"), ("b", "c"), ("c", ""), ("d", "b skipped c")];
         for _ in 0..actions.len() {
             actions.rotate_left(1);
             let db = Connection::open_in_memory().unwrap();
             db.execute_batch(TABLES).unwrap();
             for (id, awaited) in actions {
-                let reasons = Vec::from_iter(awaited.map(|name| shared_reason("log", name)));
-                let status = awaited.map_or("done", |_| "pending");
+                let reasons = Vec::from_iter(awaited.split_whitespace().map(|name| shared_reason("log", name)));
+                let status = if awaited.is_empty() { "done" } else { "pending" };
                 let body = json!({ "decision": id, "scan": { "id": "s" }, "status": status, "reasons": reasons });
                 let (kind, subject, trace_id) = (RecordKind::Outcome, subscriber_subject("log", id), String::new());
                 let record = Record { seq: 0, at_ms: 5, kind, id: id.to_owned(), subject, trace_id, body };

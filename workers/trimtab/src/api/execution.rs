@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::{Instrument, Span};
-use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subject, complete};
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subjects, complete};
 use trimtab_events::{Decision, PlanDocument, PlanNotes, Proposed, ScanRef, Status};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
@@ -218,8 +218,8 @@ fn report_if_final(
     report: &mut dyn FnMut(&Decision, Executed),
 ) {
     let Ok(outcome) = &result else { return report(&decision, result) };
-    let completed = match awaited_subject(&outcome.reasons) {
-        Some(awaited) => shared.add_waiting(&outcome.subject, awaited, (decision, outcome.clone())),
+    let completed = match awaited_subjects(&outcome.reasons) {
+        Some(awaited) => shared.add_waiting(&outcome.subject, &awaited, (decision, outcome.clone())),
         None => {
             let is_done = outcome.status == Status::Done;
             report(&decision, result);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trimtab_target_api::internal::is_same_cluster;
 
-use crate::journal::views::{AuditEvent, OutcomeView, is_reversible};
+use crate::journal::views::{AuditEvent, OutcomeView, is_reversible, key_of_action};
 use crate::journal::{RecordKind, RecordPosition, key_of_recovery};
 
 /// The key that identifies a record among those that must be written only once. Each part ends with a newline, so the
@@ -58,7 +58,7 @@ pub(super) fn prefix_of_action(action: &str) -> String {
 pub(super) fn action_of_key(key: &str) -> Option<String> {
     let mut parts = key.split('\n').skip(1);
     let (scan, decision) = (parts.next()?, parts.next()?);
-    Some(format!("{decision}/{scan}"))
+    Some(key_of_action(decision, scan))
 }
 
 /// An intent that no outcome follows.
@@ -94,12 +94,12 @@ impl OpenIntents {
         let (RecordPosition { at, length }, scan) = (position, event.scan().unwrap_or_default());
         match event {
             AuditEvent::Intent(intent) => {
-                let key = format!("{}/{scan}", intent.decision().id());
+                let key = key_of_action(intent.decision().id(), scan);
                 let [target, cluster] = [intent.decision().target(), intent.cluster()].map(|name| name.map(Into::into));
                 self.0.insert(key.clone(), OpenIntent { key, target, cluster, at, length });
                 None
             }
-            AuditEvent::Outcome(outcome) => self.0.remove(&format!("{}/{scan}", outcome.decision())),
+            AuditEvent::Outcome(outcome) => self.0.remove(&key_of_action(outcome.decision(), scan)),
             _ => None,
         }
     }

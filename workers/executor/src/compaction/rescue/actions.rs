@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use futures::{StreamExt, stream};
 use trimtab_events::internal::bookies::BOOKIES;
-use trimtab_events::internal::shared_backlog::SHARED;
+use trimtab_events::internal::shared_backlog::{SharedBacklogs, awaited_subjects};
 use trimtab_events::{Decision, Outcome, Reason, Status, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Skipped;
@@ -61,6 +61,7 @@ pub(super) struct Queue {
     pub(super) ensemble: usize,
     /// Whether an action has ended without being done.
     has_failure: bool,
+    shared: SharedBacklogs<()>,
     /// Those that are not reported yet.
     warnings: Vec<String>,
 }
@@ -119,7 +120,18 @@ impl Queue {
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.actions.is_empty() && self.refusal.is_none() && self.changed.is_empty() && !self.has_failure
+        self.actions.is_empty()
+            && self.refusal.is_none()
+            && self.changed.is_empty()
+            && !self.has_failure
+            && !self.shared.has_waiting()
+    }
+
+    fn add_released(&mut self, outcome: &Outcome) {
+        match awaited_subjects(&outcome.reasons) {
+            Some(awaited) => self.shared.add_waiting(&outcome.subject, &awaited, ()),
+            None => self.shared.add_done(&outcome.subject),
+        };
     }
 
     /// Describes the actions that can run with this many writable bookies.
@@ -211,7 +223,8 @@ impl Rescue<'_> {
             queue.actions.retain(|action| !action.is_finished);
             for attempt in &attempts {
                 match attempt {
-                    Attempt::Done | Attempt::Repeat => {}
+                    Attempt::Gone | Attempt::Repeat => {}
+                    Attempt::Released(outcome) => queue.add_released(outcome),
                     Attempt::Changed(decision) => queue.changed.push(Decision::clone(decision)),
                     Attempt::Failed => queue.has_failure = true,
                     Attempt::Fatal(reason) => queue.refusal = Some(reason.clone()),
@@ -256,9 +269,9 @@ impl Rescue<'_> {
                 self.is_target_stopped.set(true);
                 Attempt::Fatal(stop.clone())
             }
-            (None, Status::Done) => Attempt::Done,
-            // The last action on the backlog is in the same queue, and fails if that stays.
-            (None, Status::Pending) if has_reason(&outcome, SHARED) => Attempt::Done,
+            (None, status) if status == Status::Done || awaited_subjects(&outcome.reasons).is_some() => {
+                Attempt::Released(outcome.clone().into())
+            }
             (None, Status::Failed | Status::Skipped) if can_succeed && action.attempts < MAX_ATTEMPTS => {
                 action.shortages += u32::from(!in_window);
                 return Attempt::Repeat;
@@ -266,7 +279,7 @@ impl Rescue<'_> {
             (None, Status::Skipped) if has_reason(&outcome, "changed") => {
                 Attempt::Changed(action.decision.clone().into())
             }
-            (None, Status::Skipped) if has_reason(&outcome, "gone") => Attempt::Done,
+            (None, Status::Skipped) if has_reason(&outcome, "gone") => Attempt::Gone,
             (None, _) => Attempt::Failed,
         };
         action.is_finished = true;
@@ -303,7 +316,9 @@ impl Rescue<'_> {
 }
 
 enum Attempt {
-    Done,
+    /// Done, or waiting for the other actions on a shared backlog.
+    Released(Box<Outcome>),
+    Gone,
     Repeat,
     Changed(Box<Decision>),
     Failed,

@@ -178,12 +178,13 @@ async fn failed_compaction_stops_the_rescue_and_is_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn action_that_waits_for_a_shared_backlog_is_no_failure() {
-    let mut fixture = RescueFixture::new();
-    fixture.ensemble = Some(1);
-    fixture.reasons = vec![trimtab_events::internal::shared_backlog::shared_reason("persistent://t/n/a", "other")];
-    fixture.base.cluster().b1().set_free(0, FREE + 1_000);
-    fixture.expect(Writable, "trim 3, trim 2, trim 1, b1 gc").await;
+async fn action_on_a_shared_backlog_is_complete_only_with_its_sharer() {
+    for (sharer, ending) in [("1", Writable), ("unplanned", Incomplete)] {
+        let mut fixture = RescueFixture::new();
+        (fixture.ensemble, fixture.sharer) = (Some(1), Some(sharer));
+        fixture.base.cluster().b1().set_free(0, FREE + 1_000);
+        fixture.expect(ending, "trim 3, trim 2, trim 1, b1 gc").await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::{FutureExt, LocalBoxFuture, ready};
-use trimtab_events::internal::shared_backlog::awaited_subject;
+use trimtab_events::internal::shared_backlog::shared_reason;
 use trimtab_events::{Decision, DiskReport, Outcome, Reason, Status, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::scans::Scans;
@@ -34,6 +34,8 @@ pub(super) struct RescueFixture {
     pub(super) by_request: bool,
     /// The reasons of each action that succeeds.
     pub(super) reasons: Vec<Reason>,
+    /// The action that the largest one shares its backlog with.
+    pub(super) sharer: Option<&'static str>,
     /// The last ledger to delete, and what it changes to before the first action.
     pub(super) last_ledger: Cell<[i64; 2]>,
     /// The number of actions that fail next.
@@ -66,6 +68,7 @@ impl RescueFixture {
             by_request: false,
             last_ledger: Cell::new([5, 5]),
             reasons: Vec::new(),
+            sharer: None,
             failures: Cell::new(0),
             listed_effects: RefCell::default(),
             events: RefCell::default(),
@@ -146,8 +149,11 @@ impl RescueFixture {
             let log = |n| (format!("/d0/current/{size}0{n}.log").into(), (LOG_SIZE, Stage::Gc));
             bookie.logs.extend((0..GAIN / LOG_SIZE).map(log));
         }
-        let status = if awaited_subject(&self.reasons).is_some() { Status::Pending } else { Status::Done };
-        Outcome { status, reasons: self.reasons.clone(), ..outcome }
+        let (status, reasons) = match self.sharer.filter(|_| size == 3) {
+            Some(name) => (Status::Pending, vec![shared_reason("log", name)]),
+            None => (Status::Done, self.reasons.clone()),
+        };
+        Outcome { subject: trimtab_events::subscriber_subject("log", &size.to_string()), status, reasons, ..outcome }
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use trimtab_audit::internal::SharedActions;
 use trimtab_events::internal::count;
 use trimtab_events::{Status, Verdict};
-use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, search_active_segment};
+use trimtab_runtime::internal::audit::{AuditEvent, OutcomeView, key_of_action, search_active_segment};
 use trimtab_runtime::internal::systems::Profile;
 use trimtab_runtime::journal::{Journal, JournalError, Record};
 use trimtab_state::scans::Tally;
@@ -38,7 +38,7 @@ async fn describe_largest(journal: &Journal, scan: &str, system: &Profile) -> Re
     for action in journal.list_finished_actions(scan).await? {
         let outcome = journal.read_last_outcome(&action).await?;
         for decision in outcome.as_ref().map(|record| shared.add(record)).unwrap_or_default() {
-            largest.extend(journal.read_last_outcome(&format!("{decision}/{scan}")).await?);
+            largest.extend(journal.read_last_outcome(&key_of_action(decision, scan)).await?);
         }
         largest.extend(outcome.filter(|record| OutcomeView(&record.body).status() == Status::Done.name()));
         largest.sort_by_cached_key(|record| (Reverse(OutcomeView(&record.body).freed_bytes()), record.subject.clone()));
