@@ -2,7 +2,8 @@
 
 use tracing::warn;
 use trimtab_events::internal::load::{LoadEffects, WakeFacts};
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, Verdict, is_abridgement, show_ledgers};
+use trimtab_events::subjects::covers;
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Log, Status, Verdict, is_abridgement, show_ledgers};
 use trimtab_policy::internal::decide_subscribers_up_to;
 use trimtab_policy::internal::load::with_more_exclusions;
 use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, mutant, protection_of};
@@ -170,6 +171,21 @@ fn is_rest_of_move(planned: &Decision, current: &Decision, topic: &LedgerCandida
     was == is && (is_same_move || is_same_deletion) && current.ledgers.last() <= highest
 }
 
+/// A JetStream consumer that was to release the same backlog, but now keeps a part of it.
+fn find_returned_sharer<'a>(planned: &'a Decision, current: &Decision, seen: &Candidate) -> Option<&'a str> {
+    let (Candidate::Subscriber(log), Some(old), Some(new)) = (seen, &planned.consume, &current.consume) else {
+        return None;
+    };
+    let Log::JetStream(stream) = &log.log else { return None };
+    let state = |name: &str| stream.consumers.get(log.subscribers.iter().position(|one| one.name == name)?)?.present();
+    let (own, to) = (state(&old.subscription)?, u64::try_from(old.to.entry).ok()?);
+    old.stale.iter().map(|stale| stale.subscription.as_str()).find(|name| {
+        new.stale.iter().all(|stale| stale.subscription != *name)
+            && state(name)
+                .is_some_and(|other| other.holds() && other.floor < to && covers(&other.filters, &own.filters))
+    })
+}
+
 /// Describes how the revalidated decision differs from the planned one. `None` if both describe the same action.
 fn describe_change(planned: &Decision, current: &Decision, seen: &Candidate) -> Option<String> {
     if current.verdict != planned.verdict {
@@ -181,6 +197,9 @@ fn describe_change(planned: &Decision, current: &Decision, seen: &Candidate) -> 
     }
     if seen.topic().is_some_and(|topic| is_rest_of_move(planned, current, topic)) {
         return None;
+    }
+    if let Some(name) = find_returned_sharer(planned, current, seen).filter(|_| planned.verdict != Verdict::Mark) {
+        return Some(format!("consumer {name:?} was to release the same backlog, but now keeps it; make a new plan"));
     }
     // Both are prefixes of the topic's list, so their ends and their size identify them.
     if current.ledgers != planned.ledgers

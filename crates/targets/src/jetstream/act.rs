@@ -119,8 +119,6 @@ struct Action<'a> {
     to: u64,
     /// The creation time of the stream on which the decision was based.
     created_ns: i64,
-    /// The stream's first sequence before the action.
-    first: u64,
     since: Instant,
 }
 
@@ -180,8 +178,7 @@ impl JetStreamAct {
         let evidence: Vec<Value> = consumers.iter().map(|consumer| consumer.info.evidence()).collect();
         record.record(json!({ "stream_created_ns": seen.1.created_ns, "consumers": evidence })).await?;
         self.notify_phase(ActionPhase::Checked).await;
-        let &JetStreamStream { created_ns, first, .. } = seen.1;
-        let action = Action { decision, log: &consume.log, to, created_ns, first, since: Instant::now() };
+        let action = Action { decision, log: &consume.log, to, created_ns: seen.1.created_ns, since: Instant::now() };
         let (mut effect, mut unanswered) = (Effect::default(), None);
         let done = match self.pause_all(&admin, &mut consumers).await {
             Ok(()) => self.probe_and_send(&admin, &mut consumers, &action, &mut effect, &mut unanswered).await,
@@ -250,7 +247,8 @@ impl JetStreamAct {
         // A purge has watched its sharers too.
         if action.decision.verdict != Verdict::Purge
             && let Some(own) = consumers.first().and_then(|consumer| consumer.info.state())
-            && let Some(why) = find_blocker(&read_sharers(admin, action.decision, action.to).await, &own, action.first)
+            && let Some(why) =
+                find_blocker(&read_sharers(admin, action.decision, action.to).await, &own, action.decision)
         {
             effect.skipped = Some(why);
             return Ok(());

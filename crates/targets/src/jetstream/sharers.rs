@@ -74,9 +74,11 @@ pub(super) async fn read_sharers(admin: &ConsumerAdmin<'_>, decision: &Decision,
     sharers
 }
 
-/// Why releasing the backlog of `own` would now free nothing, if that is so.
-pub(super) fn find_blocker(sharers: &[Sharer], own: &JetStreamConsumer, first: u64) -> Option<Skipped> {
-    let Sharer { name, .. } = sharers.iter().find(|other| !other.is_stale && other.holds_backlog(own, first))?;
+/// Why releasing the backlog of `own` would now free less than `decision` planned, if that is so.
+pub(super) fn find_blocker(sharers: &[Sharer], own: &JetStreamConsumer, decision: &Decision) -> Option<Skipped> {
+    let to = u64::try_from(decision.consume.as_ref()?.to.entry).ok()?;
+    let keeps_part = |other: &JetStreamConsumer| other.floor < to && covers(&other.filters, &own.filters);
+    let Sharer { name, .. } = sharers.iter().find(|other| !other.is_stale && keeps_part(&other.state))?;
     let says = format!("consumer {name:?} holds the same backlog and is no longer stale; make a new plan");
     Some(Skipped { rule: "changed", says, alive: false })
 }

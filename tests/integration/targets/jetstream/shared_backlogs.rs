@@ -36,7 +36,7 @@ async fn sharer_that_frees_only_its_other_subjects_completes_no_action() {
     for (name, exit, stored, first) in
         [("stale1", 4, 30, "pending"), ("stale3", 0, 20, "pending"), ("stale2", 0, 0, "done")]
     {
-        apply_only(&operator, &[name]).exits(exit);
+        let _ = apply_only(&operator, &[name]).exits(exit);
         let action = operator.audit().into_iter().find(|one| one["subject"].as_str().unwrap().ends_with("stale1"));
         assert_eq!((fixture.stream_state("planned").await.0, action.unwrap()["status"].take()), (stored, json!(first)));
     }
@@ -114,4 +114,28 @@ async fn shared_messages_count_once_and_stay_if_a_sharer_is_protected_meanwhile(
     let effect = fixture.decide_and_execute(&act, "s", "part", &[], Action::Reclaim).await.unwrap();
     assert!(effect.skipped.is_some_and(|why| why.rule == "changed" && !why.alive));
     assert_eq!(fixture.drain("s", "part", 10).await.len(), 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn backlog_stays_if_a_sharer_reads_a_part_after_the_plan() {
+    let fixture = Fixture::new().await;
+    for stream in ["reset", "deleted"] {
+        fixture.stream(stream, json!({})).await;
+        for name in ["stale1", "stale2"] {
+            fixture.consumer(stream, name, json!({})).await;
+        }
+        fixture.publish(&format!("{stream}.a"), 10).await;
+    }
+    let rules = [rule("reset", STALE), rule("deleted", &format!("{STALE}action = \"delete\""))];
+    let operator = Operator::new(&fixture, &rules);
+    operator.plan().await;
+    for stream in ["reset", "deleted"] {
+        fixture.drain(stream, "stale2", 1).await;
+    }
+    let applied = operator.apply().exits(4);
+    assert!(applied.out.contains("0 done, 0 pending, 4 skipped"), "{applied:?}");
+    for stream in ["reset", "deleted"] {
+        assert_eq!(fixture.drain(stream, "stale1", 10).await.len(), 10);
+    }
 }
