@@ -450,12 +450,14 @@ impl<'a> StreamInputs<'a> {
     fn consume(&self, candidate: &StaleConsumer<'a>, to: u64, moved: &[&StaleConsumer<'a>]) -> Consume {
         let subjects = self.affected_subjects(candidate);
         let depends_on = |other: &&&StaleConsumer<'a>| overlap(&other.consumer.filters, subjects);
+        let messages =
+            if candidate.method == Method::Delete { candidate.held() } else { self.held_up_to(candidate, to) };
         Consume {
             log: self.log.subject.clone(),
             subscription: candidate.name.to_owned(),
             from: Position::of_sequence(candidate.consumer.floor),
             to: Position::of_sequence(to),
-            messages: i64::try_from(self.held_up_to(candidate, to)).unwrap_or(i64::MAX),
+            messages: i64::try_from(messages).unwrap_or(i64::MAX),
             grace_s: grace_period_s(candidate.rule),
             stale: moved.iter().filter(depends_on).map(|other| other.stale.clone()).collect(),
         }
@@ -530,6 +532,9 @@ impl<'a> StreamInputs<'a> {
         };
         let next = moved.iter().filter(after).map(|other| other.consumer.floor).min();
         let share = messages.min(next.map_or(u64::MAX, |next| self.held_up_to(candidate, next)));
+        // The others do not count what they have acknowledged out of order.
+        let uncounted = moved.iter().filter(after).map(|other| other.held()).fold(messages, u64::saturating_sub);
+        let share = share.max(uncounted);
         let most_in_flight =
             || staying.iter().filter(|other| overlap(other.filters, filters)).max_by_key(|o| o.ack_pending);
         let holder = lowest.or_else(|| most_in_flight().map(|other| (other.floor.unwrap_or(0), other)));

@@ -126,7 +126,10 @@ pub(super) fn require_stale<'a>(
         Trust::History => {
             let required = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
             let Some(history) = subscriber.history.filter(|history| history.sightings >= required.min(2)) else {
-                return keep("activity", "first observation; more scans are needed to measure the idle time");
+                return keep(
+                    "activity",
+                    "first observation at this position; more scans are needed to measure the idle time",
+                );
             };
             if history.sightings < required {
                 let message = format!("unchanged in {} of {} required", history.sightings, count(required, "scan"));

@@ -59,6 +59,23 @@ fn abandoned_consumer_moves_to_the_observed_end() {
     assert_eq!(old.subject, "jetstream://acme/ORDERS?subscription=old");
 }
 
+#[test]
+fn deletion_discards_the_whole_backlog_beside_a_slow_consumer() {
+    let log = stream(vec![("slow", consumer(100, 900), 0), ("old", consumer(20, 980), 10)]);
+    for (action, messages) in [(Action::Reclaim, 80), (Action::Delete, 980)] {
+        let old = decide_checked(&log, vec![Rule { action, ..unguarded_rule() }]).remove(1);
+        assert_eq!((old.bytes, old.consume.unwrap().messages), (8_000, messages));
+    }
+}
+
+#[test]
+fn messages_that_a_sharer_has_acknowledged_out_of_order_count_as_freed() {
+    let almost_done = JetStreamConsumer { ack_pending: 1, delivered: 1_000, ..consumer(800, 0) };
+    let log = stream(vec![("a", consumer(0, 1_000), 10), ("b", consumer(500, 500), 10), ("c", almost_done, 10)]);
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
+    assert_eq!(Vec::from_iter(decisions.iter().map(|one| one.bytes)), [50_000, 49_900, 100]);
+}
+
 /// An action that the server does not guard is proposed only if a rule allows it explicitly.
 #[test]
 fn stale_consumer_is_only_reported_without_allow_unguarded() {

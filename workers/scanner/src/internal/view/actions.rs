@@ -62,6 +62,7 @@ impl Action {
         let discards = match self.verdict {
             Verdict::ExpireThenTrim => Some("past TTL".to_owned()),
             Verdict::Mark => Some(format!("{} later", self.messages)),
+            Verdict::DeleteSubscription => Some(format!("{}+", self.messages)),
             verdict => verdict.on_subscriber().then(|| self.messages.to_string()),
         };
         let discards = discards.into_iter().chain(self.has_side_effects.then(|| "side effects".to_owned()));

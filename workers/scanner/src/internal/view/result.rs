@@ -68,6 +68,7 @@ pub fn describe_proposed(proposed: Proposed, system: &Profile) -> String {
         _ if proposed.acts == 0 => return "no action is proposed".to_owned(),
         (false, 0) => ledgers,
         (false, _) => format!("{ledgers} (size unknown)"),
+        _ if !system.has_ledgers() => format!("about {} (one replica)", size(proposed.bytes)),
         (true, _) => format!("{} (one replica)", size(proposed.bytes)),
     };
     format!("{} would free {freed}", count(proposed.acts, "action"))
