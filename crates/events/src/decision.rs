@@ -148,7 +148,7 @@ pub struct Consume {
     /// message id. For JetStream, `ledger` is 0 and `entry` is the stream sequence.
     pub to: Position,
     /// The number of messages (for Pulsar, entries) between `from` and `to`. This is an upper bound of what the
-    /// subscriber loses, because some may already be acknowledged.
+    /// subscriber loses, because some may already be acknowledged. For a deleted JetStream consumer, its whole backlog.
     pub messages: i64,
     /// The grace period after the subscriber is marked, in seconds.
     pub grace_s: i64,
